@@ -12,6 +12,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/repo/budget"
 )
 
@@ -32,7 +33,7 @@ func (d *fastDisk) Commit(records []state.Record, _ []state.Head, _ []state.ID) 
 
 // At 1000 clients a second, leases share commits, and each is on disk before its ACK.
 func TestBusyServerSharesCommits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		disk := &fastDisk{}
 		store, err := state.NewStore(state.Options{Self: nodeOne, Epoch: 1, Log: disk})
 		if err != nil {
@@ -63,7 +64,7 @@ func TestBusyServerSharesCommits(t *testing.T) {
 
 // A server that has one client at a time delays none, also after a lease that caused a panic.
 func TestSingleLeasesAreNotGathered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		start := time.Now()
 		b.leases.Settle = func(context.Context, uint64) { panic("in a lease") }
@@ -82,7 +83,7 @@ func TestSingleLeasesAreNotGathered(t *testing.T) {
 
 // A lease that does not finish keeps no other from its ACK.
 func TestStuckLeaseHoldsUpNoOther(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		var settles atomic.Int32
 		stuck := make(chan struct{})

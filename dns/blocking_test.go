@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	wire "github.com/miekg/dns"
@@ -17,6 +16,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/repo/budget"
 )
 
@@ -187,7 +187,7 @@ func TestBlockingAfterPauseAndRestart(t *testing.T) {
 	blocked := func(t *testing.T, s *Server) bool {
 		return strings.Contains(render(ask(t, s, "ads.example", "A")), "0.0.0.0")
 	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		d.Pauses = []state.DNSPause{{Until: spec.TimeOf(time.Now().Add(time.Minute))}}
 		s := running(t, o, state.NewView(state.View{Rev: 1, DNS: d}, nil, nil))
 		during := blocked(t, s)
@@ -196,7 +196,7 @@ func TestBlockingAfterPauseAndRestart(t *testing.T) {
 			t.Errorf("blocked during the pause: %v, after it: %v", during, after)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		d.Pauses = nil
 		s := running(t, o, nil)
 		time.AfterFunc(time.Second, func() { setView(s, state.NewView(state.View{Rev: 1, DNS: d}, nil, nil)) })

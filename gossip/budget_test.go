@@ -2,14 +2,14 @@ package gossip
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"nodenet/test/harness/bubble"
 	"nodenet/test/repo/budget"
 )
 
 func TestIdleBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // what memberlist leaves behind ends by itself
 		l := newLab(t)
 		l.net = newSimNet(1)

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -22,6 +21,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // IP plan: 127.A.B.N, with A random for each run so that two runs on one
@@ -96,7 +96,7 @@ func newLab(t *testing.T) *lab {
 func virtual(t *testing.T, test func(*testing.T, *lab)) {
 	t.Parallel()
 	oneThread(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // what memberlist leaves behind ends by itself
 		l := newLab(t)
 		l.net = newSimNet(1)

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // A large cluster changes its links all the time. A link that was closed for that is no fault: the prober would
@@ -61,7 +61,7 @@ func (h *herd) watchLinks() (fewest, most int) {
 // Nodes that start together ask each other much, and have too many links afterwards. If all closed them at the same
 // moment, some would be left with none, and the handshakes for new ones would delay changes.
 func TestSpareLinksGoGradually(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var log logBuf
 		h := meshedHerd(t, 30, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		var dials sync.WaitGroup
@@ -93,7 +93,7 @@ func TestSpareLinksGoGradually(t *testing.T) {
 }
 
 func TestCallOutlastsPruning(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		slow := func(context.Context, state.NodeID, []byte) ([]byte, error) {
 			time.Sleep(40 * time.Second) // virtual
 			return nil, nil

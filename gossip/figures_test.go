@@ -10,13 +10,14 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/test/harness/needs"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"nodenet/test/harness/bubble"
 )
 
 // The figures of `make bench-gossip`.
@@ -120,7 +121,7 @@ func TestFigures(t *testing.T) {
 
 // figCluster measures a large cluster: spreading, rest and sustained load.
 func figCluster(t *testing.T, tab *figureTable) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := newHerd(t, herdOptions{nodes: *figNodes, seed: 1})
 		defer h.close()
 		h.lossy(0)
@@ -246,7 +247,7 @@ func mean(v []float64) float64 {
 
 // figHeal splits a cluster with real membership for ten minutes.
 func figHeal(t *testing.T, tab *figureTable) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n = 32
 		h := newHerd(t, herdOptions{nodes: n, seed: 3, membership: true})
 		defer h.close()
@@ -276,7 +277,7 @@ func figHeal(t *testing.T, tab *figureTable) {
 // not fit one process: probes do not depend on the size, the exchange of
 // member lists grows with it and is stretched, see memberlist's pushPullScale.
 func figMembership(t *testing.T, tab *figureTable) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const n, d = 40, 60 * time.Second // 60 s: the interval between exchanges of 33 to 64 members
 		h := newHerd(t, herdOptions{nodes: n, seed: 4, membership: true})
 		defer h.close()

@@ -3,10 +3,10 @@ package gossip
 import (
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // A large cluster may never dial an address again. If the last dial kept the probe away for good, the node there would
@@ -37,7 +37,7 @@ func TestProbeAfterDial(t *testing.T) {
 		"a live node has its address":     {dial: replacement, respondedSince: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				h := newHerd(t, herdOptions{nodes: 3, seed: 1})
 				defer h.close()
 				g, late := h.nodes[0].g, h.nodes[1].id.ID

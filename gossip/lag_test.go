@@ -2,12 +2,13 @@ package gossip
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 func TestLag(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var l lag
 		ticks := func(n int, late time.Duration) {
 			for range n {

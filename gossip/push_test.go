@@ -8,13 +8,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
 
 	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // stuckConn is a connection whose peer stops reading: with its buffers full, a
@@ -45,7 +45,7 @@ func (c *stuckConn) Close() error {
 // A peer that does not read slows nobody else, and what waits for it is bounded.
 func TestStuckPeer(t *testing.T) {
 	oneThread(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var hold chan struct{}
 		h := newHerd(t, herdOptions{nodes: 3, seed: 9, edit: func(o *Options) {

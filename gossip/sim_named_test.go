@@ -13,6 +13,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // simulate runs a scenario on a cluster that has formed and is equal.
@@ -20,7 +21,7 @@ func simulate(t *testing.T, seed uint64, size int, fn func(s *sim)) {
 	t.Helper()
 	t.Parallel()
 	oneThread(t)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSim(t, seed, size)
 		defer s.report()
 		defer s.close()

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 var restartNodes = flag.Int("restart.nodes", 50, "nodes of TestPowerCut")
@@ -77,7 +77,7 @@ func (h *herd) await(what string, done func() bool) time.Duration {
 
 // All nodes start within a second and write a record, with real memberlist, 5 % loss and CPU time charged to each.
 func TestPowerCut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var deaths deathCounter
 		cpu := cpuTime()
 		h := newHerd(t, herdOptions{nodes: *restartNodes, seed: 1, membership: true, charged: true,
@@ -121,7 +121,7 @@ func quietHerd(t *testing.T, nodes int) *herd {
 // Patience with slow nodes must not delay failover. The times are virtual.
 func TestRealDeathIsNoticedQuickly(t *testing.T) {
 	for nodes, limit := range map[int]time.Duration{3: 8 * time.Second, 30: 20 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			h := quietHerd(t, nodes)
 			h.nodes[0].host.kill(false)
 			took := h.await("the dead node is withdrawn", func() bool {
@@ -136,7 +136,7 @@ func TestRealDeathIsNoticedQuickly(t *testing.T) {
 
 // memberlist gives up one peer after another, so a node that is cut off never loses half of them at once.
 func TestIsolatedNodeWithdrawsNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := quietHerd(t, 40)
 		alone := h.nodes[0]
 		alone.host.pause(true)
@@ -153,7 +153,7 @@ func TestIsolatedNodeWithdrawsNothing(t *testing.T) {
 
 // Links come and go in a large cluster. A new revision for each would wake every part of the daemon.
 func TestIdleClusterKeepsItsRevision(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := quietHerd(t, 20).nodes[0].store
 		before := store.Snapshot().Rev()
 		time.Sleep(3 * time.Minute) // virtual

@@ -9,8 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // The simulator runs the real gossip, state and ipam code of a few nodes in
@@ -66,7 +67,7 @@ func TestSim(t *testing.T) {
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				size := []int{3, 2, 3, 4, 5, 3, 4, 5, 3, 7}[seed%10]
 				s := newSim(t, seed, size)
 				s.plain = !*simTLS && seed%simTLSPart != 0

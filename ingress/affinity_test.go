@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 const hashedClients = 400
@@ -121,7 +121,7 @@ func TestAffinityOutlastsNewBackend(t *testing.T) {
 }
 
 func TestAffinitiesAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var as affinities
 		for i := range mostAffinities {
 			as.put(affinityKey{"web", nthClient(i)}, 1, time.Second)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // wire is one end of a connection, on which a test writes and expects bytes.
@@ -66,7 +68,7 @@ type rig struct {
 
 func withRig(t *testing.T, name string, routes []string, play func(*rig)) {
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			r := &rig{New(Options{}), t, make(pipes), make(chan net.Conn, 10)}
 			r.table.Store(newTable(declared(t, routes, service("web", 80, rigBackend), service("other", 80))))
 			r.pool.Dial = r.dial

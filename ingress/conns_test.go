@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"nodenet/ingress/fields"
+	"nodenet/test/harness/bubble"
 )
 
 // from is a connection of a client with an address.
@@ -66,7 +67,7 @@ func (c *crowd) open(t *testing.T, addr string) int {
 
 // TestOneClientTakesAll: it loses connections when others need them, whatever addresses of its subnet it uses.
 func TestOneClientTakesAll(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const greedy, other, balancer = "2001:db8::%d", "192.0.2.1", "192.0.2.2"
 		c := newCrowd(t, Options{Settings: Settings{Balancers: []netip.Prefix{netip.MustParsePrefix(balancer + "/32")}}},
 			func(cs *conns) { cs.slots = make(chan struct{}, 1000) })
@@ -103,7 +104,7 @@ func TestMemoryIsShort(t *testing.T) {
 		{"many clients", 450, 0, usual, 120, 150},
 		{"other parts have it all", 450, 450, usual, few - usual - 1, few},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c := newCrowd(t, Options{}, func(cs *conns) {
 				cs.memory, cs.used = tc.memory, func() uint64 { return tc.base + uint64(len(cs.slots)) - 1 }
 			})
@@ -119,7 +120,7 @@ func TestMemoryIsShort(t *testing.T) {
 
 // TestMemoryStaysFree: a client that has lost connections cannot open them again at once. Others can.
 func TestMemoryStaysFree(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const greedy, other = "192.0.2.1", "192.0.2.2"
 		c := newCrowd(t, Options{}, func(cs *conns) { cs.memory, cs.used = 900, func() uint64 { return uint64(len(cs.slots)) } })
 		c.connect(greedy, 500)
@@ -135,7 +136,7 @@ func TestMemoryStaysFree(t *testing.T) {
 
 // TestCrowdOfAddresses: a browser that was there before keeps its connections, and is not named.
 func TestCrowdOfAddresses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const browser = "192.0.2.1"
 		c := newCrowd(t, Options{}, func(cs *conns) { cs.memory, cs.used = 900, func() uint64 { return uint64(len(cs.slots)) } })
 		c.connect(browser, 6)
@@ -149,7 +150,7 @@ func TestCrowdOfAddresses(t *testing.T) {
 
 // TestMemoryIsFreed: new connections that hold nothing do not shield the older ones that have the memory.
 func TestMemoryIsFreed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCrowd(t, Options{}, func(cs *conns) {
 			cs.memory, cs.used = 900, func() (old uint64) {
 				cs.mu.Lock()
@@ -256,7 +257,7 @@ func TestClosedRequestsEnd(t *testing.T) {
 
 // TestEndlessHello: the first message of TLS has a limit too, however small its records are.
 func TestEndlessHello(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := dialAlone(t, true)
 		const record = "\x16\x03\x01\x00"
 		hello := record + "\x04\x01\x00\xff\xff" + strings.Repeat(record+"\x01\x00", 60000)

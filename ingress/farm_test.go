@@ -23,6 +23,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // fault is what a backend of a farm does with a request instead of responding.
@@ -69,7 +70,7 @@ func (b *farmBackend) recovers()      { b.fault.Store(nil) }
 
 func withFarm(t *testing.T, name string, size int, play func(*farm)) {
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			f := &farm{Server: New(Options{}), t: t, route: func(*spec.IngressRoute) {}}
 			var posts sync.Map
 			for i := range size {

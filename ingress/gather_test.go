@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/ingress/http1"
+	"nodenet/test/harness/bubble"
 )
 
 // gathering is a gatherer on a pipe, whose writes block until the peer reads.
@@ -28,7 +29,7 @@ type closesWrite struct{ net.Conn }
 func (c closesWrite) CloseWrite() error { return c.Close() }
 
 func withGatherer(t *testing.T, play func(*testing.T, gathering)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		conn, peer := net.Pipe()
 		defer peer.Close()
 		play(t, gathering{newGatherer(closesWrite{conn}, new(sync.WaitGroup)), peer})

@@ -20,6 +20,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 const (
@@ -48,7 +49,7 @@ type container struct {
 // withDeploy begins with a route that oldApp serves.
 func withDeploy(t *testing.T, name, source, route string, play func(*deploy)) {
 	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			d := &deploy{Server: New(Options{}), t: t, source: source}
 			d.pool.Dial = d.dial
 			ctx, stop := context.WithCancel(t.Context())
@@ -333,7 +334,7 @@ func TestNotHeld(t *testing.T) {
 // TestPortsLingerForLabels: also for a route that has no host name, and so is not among Plan.Former.
 func TestPortsLingerForLabels(t *testing.T) {
 	for source, want := range map[string][]bool{spec.FromLabel: {true, false}, spec.FromCommand: {false, false}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var p Planner
 			v, none := declared(t, []string{"/ app"}), declared(t, nil)
 			v.Ingress[0].Source = source

@@ -21,6 +21,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"nodenet/test/harness/bubble"
 )
 
 // countsWrites is a listener that counts the writes to all its connections.
@@ -91,7 +93,7 @@ func wantFewWrites(t *testing.T, method, upload string) {
 // TestEarlyResponseIsNotGathered: the headers of a refusal do not share a write with the reset that ends its upload.
 func TestEarlyResponseIsNotGathered(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // an idle core would send at once
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		front := inMemory(t, func(http.ResponseWriter, *http.Request) {})
 		for range 20 {
 			conn := front.dial()
@@ -135,7 +137,7 @@ func typesOfNextWrite(t *testing.T, pipe net.Conn) (types []http2.FrameType) {
 // sends its next message only then.
 func TestMessagesAreNotHeld(t *testing.T) {
 	for _, contentType := range []string{"text/event-stream", "application/grpc"} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			front := inMemory(t, func(w http.ResponseWriter, r *http.Request) {
 				control := http.NewResponseController(w)
 				_ = control.EnableFullDuplex()
@@ -202,7 +204,7 @@ func (atLoopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv6loopbac
 // withSlowReader closes a port whose client has stopped reading just before the GOAWAY.
 func withSlowReader(t *testing.T, play func(*testing.T, *slowReader)) {
 	cert, _ := signedBy(t, nil, "x")
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		front := make(pipes)
 		r := &slowReader{server: New(Options{Certificates: fixed{cert}})}
 		port := listener{server: r.server.serve(front, true)}
@@ -287,7 +289,7 @@ func TestLastFramesGiveWay(t *testing.T) {
 // TestPingsOfDeafClient: flow control does not limit the responses to PING. A client that does not read them loses its
 // requests, and cannot make the server buffer them all.
 func TestPingsOfDeafClient(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCinema(t, func(*Server) {})
 		conn := c.dial("192.0.2.1")
 		defer conn.Close()
@@ -310,7 +312,7 @@ func TestPingsOfDeafClient(t *testing.T) {
 // TestConcurrentDownloads: large responses that share a connection arrive whole, while both the windows and the socket
 // block again and again.
 func TestConcurrentDownloads(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		player := newCinema(t, func(*Server) {}).player("192.0.2.1", 2)
 		var films sync.WaitGroup
 		for range 4 {

@@ -11,8 +11,9 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // pipes is a listener in memory, so that a test has its own time.
@@ -35,7 +36,7 @@ func (p pipes) dial() net.Conn {
 
 // TestIdleConnections: a client that sends its request slowly, or none, loses its connection.
 func TestIdleConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := New(Options{})
 		ln := make(pipes)
 		srv := s.serve(ln, false)

@@ -17,6 +17,8 @@ import (
 	"testing/fstest"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // filmBytes is more than any buffer or window on the way holds.
@@ -119,7 +121,7 @@ func isClosed(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
 
 // TestPausedDownload: it goes on after a night, whether the socket or only the stream is blocked.
 func TestPausedDownload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCinema(t, func(*Server) {})
 		asleep := c.player("192.0.2.1", 2)
 		transport := asleep.Transport.(*http.Transport)
@@ -166,7 +168,7 @@ func (s *sleepy) Read(b []byte) (int, error) {
 // although none of their clients has many.
 func TestStalledGiveWay(t *testing.T) {
 	for _, request := range []string{askFilm, askSocket, askHalf} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			const slots = 2 * few
 			c := newCinema(t, func(s *Server) { s.conns.slots = make(chan struct{}, slots) })
 			var crowd []net.Conn
@@ -195,7 +197,7 @@ func TestStalledGiveWay(t *testing.T) {
 
 // TestWaitingClientDisplaces: a client that finds all slots taken gets one as soon as others count as stalled.
 func TestWaitingClientDisplaces(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const slots = 2 * few
 		c := newCinema(t, func(s *Server) { s.conns.slots = make(chan struct{}, slots) })
 		for i := range slots {
@@ -211,7 +213,7 @@ func TestWaitingClientDisplaces(t *testing.T) {
 
 // TestGreedyBeforePaused: a client with many connections loses them before another one loses a longer pause.
 func TestGreedyBeforePaused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCinema(t, func(s *Server) { s.conns.slots = make(chan struct{}, 2*few) })
 		resume := play(t, c.player("192.0.2.1", 1))
 		time.Sleep(time.Hour)
@@ -231,7 +233,7 @@ func TestGreedyBeforePaused(t *testing.T) {
 // TestStalledStreamsGiveWay: clients that have taken all places for streams lose them to a new one. A paused film with
 // fewer streams goes on, although its pause is longer.
 func TestStalledStreamsGiveWay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCinema(t, func(s *Server) { s.streams = newStreams(60) })
 		paused := c.player("192.0.2.1", 2)
 		first, second := play(t, paused), play(t, paused)
@@ -255,7 +257,7 @@ func TestStalledStreamsGiveWay(t *testing.T) {
 
 // TestSocketMemoryIsShort: stalled connections are closed until the kernel has memory again, and no others.
 func TestSocketMemoryIsShort(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var most atomic.Int32
 		most.Store(few)
 		c := newCinema(t, func(s *Server) {

@@ -5,14 +5,15 @@ import (
 	"net/netip"
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 func TestRateLimit(t *testing.T) {
 	tab := newTable(declared(t, []string{"a.test web; rate_limit 3/m", "b.test web; rate_limit 3/m"}))
 	a, b := tab.find("a.test", "/"), tab.find("b.test", "/")
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var rs rates
 		for i, step := range []struct {
 			after  time.Duration
@@ -59,7 +60,7 @@ func TestRateLimitOutlastsChanges(t *testing.T) {
 
 func TestBurst(t *testing.T) {
 	r := newTable(declared(t, []string{"a.test web; rate_limit 10/s burst 2"})).find("a.test", "/")
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
 		var rs rates
 		for i, step := range []struct{ after, wait time.Duration }{

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/memstore"
 )
 
@@ -91,7 +92,7 @@ func TestRestart(t *testing.T) {
 func TestFirstRequest(t *testing.T) {
 	const rest = " / HTTP/1.1\r\nHost: x\r\n\r\n"
 	for request, want := range map[string]int{"GET" + rest: 404, "POST" + rest: 404, "": 0} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			ln := make(pipes)
 			l := listener{server: New(Options{}).serve(ln, false)}
 			c := ln.dial()

@@ -8,10 +8,10 @@ import (
 	"net/http"
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // TestStalls: an upload may be slow or pause, and so may its backend. All sleeps are in virtual time.
@@ -29,7 +29,7 @@ func TestStalls(t *testing.T) {
 	} {
 		for _, version := range []int{1, 2} {
 			t.Run(fmt.Sprint(tc.what, " HTTP", version), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					front, back := make(pipes), make(pipes)
 					backend := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 						pause := map[string]time.Duration{"/pauses": long}[r.URL.Path]
@@ -82,7 +82,7 @@ func TestStalls(t *testing.T) {
 func TestLongDownload(t *testing.T) {
 	const minutes, perMinute = 360, 64 << 10
 	for _, version := range []int{1, 2} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			front := inMemory(t, func(w http.ResponseWriter, r *http.Request) {
 				io.Copy(io.Discard, r.Body)
 				w.Header().Set("Content-Length", fmt.Sprint(minutes*perMinute))

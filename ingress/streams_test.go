@@ -15,13 +15,15 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"nodenet/test/harness/bubble"
 )
 
 // TestBlockedStreams: a client that takes no answers keeps only as many requests in memory as it has places. They
 // are free again when it leaves.
 func TestBlockedStreams(t *testing.T) {
 	for _, tc := range []struct{ header, want int }{{0, 1 + 10}, {placeBytes, 5}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := New(Options{})
 			s.streams = newStreams(20)
 			ln := make(pipes)
@@ -55,7 +57,7 @@ func TestBlockedStreams(t *testing.T) {
 
 // TestRefusedStreams: the requests that net/http refuses by itself do not wait for their client for ever.
 func TestRefusedStreams(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := dialAlone(t, false)
 		c.SetReadDeadline(time.Now().Add(2 * headerWait))
 		go flood(c, "GET", 1, [2]string{"connection", "not in HTTP/2"})
@@ -75,7 +77,7 @@ func TestRefusedStreams(t *testing.T) {
 func TestManyRefusedStreams(t *testing.T) {
 	large := slices.Repeat([][2]string{{"a", strings.Repeat("x", 2048)}}, 17)
 	for _, more := range [][][2]string{{{"connection", "x"}}, {{"te", "x"}}, large} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			c := dialAlone(t, false)
 			go flood(c, "GET", 100, more...)
 			began := time.Now()
@@ -88,7 +90,7 @@ func TestManyRefusedStreams(t *testing.T) {
 
 // TestAnswersWait: of the answers in gRPC that a client does not take, most stays with the backend.
 func TestAnswersWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var sent atomic.Int64
 		c := inMemory(t, func(w http.ResponseWriter, _ *http.Request) {
 			for n, err := 0, error(nil); err == nil; n, err = w.Write(make([]byte, 16<<10)) {

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 func (n *simNode) blocks() (out []string) {
@@ -39,7 +39,7 @@ func (n *simNode) closeAt(t *testing.T, now time.Time) {
 // TestEmptyBlocksAreReturned: a node that has had workloads in all blocks of a network
 // does not keep them from the others.
 // It runs in virtual time, because a release that is written seconds after its time rests from the write on.
-func TestEmptyBlocksAreReturned(t *testing.T) { synctest.Test(t, emptyBlocksAreReturned) }
+func TestEmptyBlocksAreReturned(t *testing.T) { bubble.Test(t, emptyBlocksAreReturned) }
 
 func emptyBlocksAreReturned(t *testing.T) {
 	c := newCluster(t, 2)

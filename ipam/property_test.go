@@ -14,6 +14,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // TestCluster runs nodes that join, allocate, release, donate, leave and
@@ -48,6 +49,7 @@ func TestCluster(t *testing.T) {
 // clock stands still and goroutines run in a known order (synctest), so that a
 // failure can be replayed.
 func simulate(t *testing.T, atLeast, atMost int, steps func(*rapid.T, *sim) map[string]func(*rapid.T)) {
+	defer bubble.Serialize()()
 	rapid.Check(t, func(t *rapid.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {
 			c := newCluster(t, rapid.IntRange(atLeast, atMost).Draw(t, "nodes"))

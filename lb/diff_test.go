@@ -18,6 +18,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
+	"nodenet/test/harness/bubble"
 )
 
 // opsText prints the transaction like a shell transcript.
@@ -303,7 +304,7 @@ func (c *tracked) left() []string {
 }
 
 func TestRun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		k, ct := newFake(), new(tracked)
 		reg := prometheus.NewRegistry()
 		b, err := New(Options{Kernel: k, Conntrack: ct, Registry: reg})

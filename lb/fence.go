@@ -30,13 +30,12 @@ func fence(more []nft.Rule) []nft.Chain {
 		input = append(input, nft.Rule{nft.In(v.Name("nodes"), v.Saddr()), nft.NotIn("links", nft.Iif), nft.Accept})
 	}
 	sources := []nft.Rule{{nft.In("links", nft.Iif), nft.GoTo(refused)}}
-	unreachable := []nft.Rule{{nft.Count{}}, {fullTCP, reset}}
+	unreachable := []nft.Rule{{nft.Count{}}, {fullTCP, reset}, {nft.Reject{AnyVersion: true}}}
 	for _, v := range nft.Versions {
 		// Networks without tunnels: workloads of other nodes come by the node's
 		// own interface.
 		sources = append(sources, nft.Rule{nft.In(v.Name("networks"), v.Saddr()), nft.NotIn(v.Name("nodes"), v.Saddr()),
 			nft.GoTo(refused)})
-		unreachable = append(unreachable, nft.Rule{nft.Reject{V: v}})
 	}
 	return []nft.Chain{
 		{Name: "input", Type: "filter", Hook: "input", Priority: 0,

@@ -19,6 +19,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // world is what views are made of. Services are replaced, never changed in
@@ -456,7 +457,7 @@ func TestBookInKernel(t *testing.T) {
 // TestIndexIsChecked: an index that went wrong is noticed within ten minutes and
 // made anew.
 func TestIndexIsChecked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		k := newFake()
 		b, err := New(Options{Kernel: k, Loopback: deaf{}})
 		if err != nil {

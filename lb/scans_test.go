@@ -3,12 +3,12 @@ package lb
 import (
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // walked counts the walks of a table, and the CPU time that they take.
@@ -80,7 +80,7 @@ func TestWalksOfOneChange(t *testing.T) {
 		{"a TCP backend falls silent", "tcp", silent, 1},
 		{"a UDP backend fails", "udp", failed, 1},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			healthy := func() *state.ServiceView { return svc("s", "10.96.1.30", tt.proto, 53, 0, firstBackend, secondBackend) }
 			w := new(walked)
 			set := w.balancing(t)
@@ -98,7 +98,7 @@ func TestWalksOfOneChange(t *testing.T) {
 // Each change of a UDP backend made kube-proxy read the whole table (kubernetes/kubernetes#129982), which delayed its
 // rules (kubernetes/kubernetes#135323).
 func TestWalksAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const (
 			toFirst  = "udp 10.96.1.30:53 " + firstBackend
 			toSecond = "udp 10.96.1.30:53 " + secondBackend

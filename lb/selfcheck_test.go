@@ -6,10 +6,11 @@ import (
 	"testing/synctest"
 
 	"nodenet/lb/nft"
+	"nodenet/test/harness/bubble"
 )
 
 func TestSelfCheck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b, err := New(Options{Kernel: newFake(), Loopback: deaf{}})
 		if err != nil {
 			t.Fatal(err)

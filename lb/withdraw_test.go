@@ -8,6 +8,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
+	"nodenet/test/harness/bubble"
 )
 
 // commitTime is what a transaction takes on a busy host.
@@ -32,7 +33,7 @@ func TestWithdrawalDoesNotWaitForTheBudget(t *testing.T) {
 		"added":     {[]string{one, two, "10.244.0.5:80"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				b, err := New(Options{Kernel: busyKernel{newFake()}, Loopback: deaf{}})
 				if err != nil {
 					t.Fatal(err)

@@ -23,6 +23,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/overlay/host"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -261,7 +262,7 @@ func TestLinkWithoutAliasIsAdopted(t *testing.T) {
 
 // Run backs off on errors and recovers, on a clock of the test's own.
 func TestRunBacksOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		k := newFake()
 		k.failIn = 3
 		o, tr := fakeOverlay(t, k, "")

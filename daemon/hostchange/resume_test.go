@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/daemon/runtime/docker"
+	"nodenet/test/harness/bubble"
 )
 
 // project is a Docker whose container db is ready some time after its start. app exits at once until then.
@@ -63,7 +63,7 @@ func TestResume(t *testing.T) {
 			err: "container app does not start: it exits with status 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				p := &project{ready: tt.ready, started: map[string]time.Time{}}
 				_, err := resume(t.Context(), p, tt.list)
 				if got := strings.Join(p.calls, " "); got != tt.calls {

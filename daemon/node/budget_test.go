@@ -10,13 +10,13 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/repo/budget"
 )
 
@@ -83,7 +83,7 @@ func TestIdleBudget(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // the first call starts a goroutine of the runtime, which must be outside the bubble
 	signal.Stop(hangups)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup

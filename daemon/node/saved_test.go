@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // TestGossipBeginsAfterTheSavedState: what was saved is served first, unless
@@ -23,7 +23,7 @@ func TestGossipBeginsAfterTheSavedState(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				n := newTestNode(t)
 				op := state.Del(state.Owner, state.KindNode, "self")
 				if tt.saved {

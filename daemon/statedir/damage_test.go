@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/base/atomicfile"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -106,7 +106,7 @@ func (d *directory) wantKept(file string, content []byte) {
 func TestTablesFallBackOnTheCopy(t *testing.T) {
 	for name, how := range damages {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				d := newDirectory(t)
 				damaged := d.damage(tablesFile, how)
 				time.Sleep(7 * time.Minute)

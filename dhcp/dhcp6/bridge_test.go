@@ -19,6 +19,7 @@ import (
 
 	"nodenet/internal/base/nd"
 	"nodenet/internal/base/supervise"
+	"nodenet/test/harness/bubble"
 )
 
 // bed is a bridge whose socket and leases write one transcript.
@@ -117,7 +118,7 @@ var (
 
 // TestOnlyMachinesWithALease: nobody else gets a frame, and a machine that asked too early need not ask again.
 func TestOnlyMachinesWithALease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b, container := newBed(t), MAC{2, 0, 0, 0, 0, 0xc}
 		b.set(map[MAC]Machine{container: {}})
 		for range 2 {
@@ -156,7 +157,7 @@ func TestOnlyMachinesWithALease(t *testing.T) {
 
 // TestAnswerFollowsTheRecord: a machine gets no address that is not on disk, and none that it found in use.
 func TestAnswerFollowsTheRecord(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		b.set(map[MAC]Machine{vmMAC: vm})
 		b.full = errors.New("no space left on device")

@@ -18,6 +18,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 const tv, tv6, unnamed = "192.168.1.20", "fd00::20", "192.168.1.200"
@@ -45,7 +46,7 @@ func start(t *testing.T, dir string, keep time.Duration) *node {
 }
 
 func withNode(t *testing.T, keep time.Duration, test func(*testing.T, *node)) {
-	synctest.Test(t, func(t *testing.T) { test(t, start(t, filepath.Join(t.TempDir(), "stats"), keep)) })
+	bubble.Test(t, func(t *testing.T) { test(t, start(t, filepath.Join(t.TempDir(), "stats"), keep)) })
 }
 
 func (n *node) query(client, name, source string) {

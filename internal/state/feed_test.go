@@ -6,10 +6,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
+
+	"nodenet/test/harness/bubble"
 )
 
 func keyedStore(t *testing.T) *Store {
@@ -31,7 +32,7 @@ func writeHealth(t *testing.T, s *Store, i int) {
 }
 
 func TestCoalesceDelaysAllButOwnWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := keyedStore(t)
 		feed, began := s.Subscribe(), time.Now()
 		s.Coalesce(time.Second)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // countLog counts commits, and fails when told to.
@@ -44,7 +46,7 @@ func (l *countLog) count() (commits, records int) {
 // What peers say travels to the disk together, a moment later; who writes, or
 // asks for it, finds it there.
 func TestMergesAreSavedTogether(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		log := &countLog{}
 		s, err := NewStore(Options{Self: testID(0), Log: log})
 		if err != nil {

@@ -8,8 +8,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // fault is what a faultyDisk does with a commit.
@@ -117,7 +118,7 @@ func wantKeys(t *testing.T, who string, s *Store, want string) {
 
 func TestReportsNeedNoDisk(t *testing.T) {
 	for name, f := range diskFaults {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { reportsNeedNoDisk(t, f) }) })
+		t.Run(name, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { reportsNeedNoDisk(t, f) }) })
 	}
 }
 
@@ -162,7 +163,7 @@ func reportsNeedNoDisk(t *testing.T, f fault) {
 }
 
 func TestSlowDiskStillSaves(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		disk := newFaultyDisk()
 		s := disk.start(t, "")
 		disk.set(fault{delay: stallTime - time.Second/2})

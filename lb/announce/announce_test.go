@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -14,6 +13,7 @@ import (
 
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // Three nodes on the LAN. In the order for 192.0.2.202 they are node2, node3,
@@ -69,7 +69,7 @@ func wantWho(t *testing.T, l *lan, a netip.Addr, want ...int) {
 func TestOneAnswers(t *testing.T) {
 	for _, a := range []netip.Addr{addrN(202), netip.MustParseAddr("2001:db8::200")} {
 		t.Run(a.String(), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				l := newLAN(t)
 				hosts := cluster(l, 3, svc("web", a))
 				defer stop(hosts)
@@ -90,7 +90,7 @@ func TestOneAnswers(t *testing.T) {
 // TestSchedule is everything that is said on the LAN about an address: three
 // probes, then announcements that get rarer.
 func TestSchedule(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		h := l.host(1)
 		h.run(viewOf(1, nodes(1)))
@@ -134,7 +134,7 @@ func TestSchedule(t *testing.T) {
 // TestFailover: a dead node's address is answered for, and its clients are
 // told, a third of a second after the others know.
 func TestFailover(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		s := svc("web", addrN(202))
 		hosts := cluster(l, 3, s)
@@ -172,7 +172,7 @@ func TestFailover(t *testing.T) {
 // TestRestart: while the owner's daemon is away its kernel answers; nothing
 // moves, and the other nodes send nothing.
 func TestRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		s := svc("web", addrN(202))
 		hosts := cluster(l, 3, s)
@@ -204,7 +204,7 @@ func TestRestart(t *testing.T) {
 // TestDaemonGone: the daemon does not come back. Others take over only once
 // the kernel has stopped answering, so that at no time two do.
 func TestDaemonGone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		s := svc("web", addrN(202))
 		hosts := cluster(l, 3, s)
@@ -241,7 +241,7 @@ func TestPartition(t *testing.T) {
 		lan  bool // heals before gossip does
 	}{{"gossip heals first", false}, {"the LAN heals first", true}} {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				l := newLAN(t)
 				s := svc("web", addrN(202))
 				hosts := cluster(l, 3, s)
@@ -286,7 +286,7 @@ func TestPartition(t *testing.T) {
 // announcements against each other, node2 leaves the address to node3, and
 // takes it back when node3 lets go.
 func TestInsists(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		s := svc("web", addrN(202))
 		hosts := cluster(l, 3, s)
@@ -314,7 +314,7 @@ func TestInsists(t *testing.T) {
 // TestStranger: a host that is no node has the address before us, or takes it
 // later.
 func TestStranger(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		w := l.plug(strangerMAC)
 		var there atomic.Bool
@@ -372,7 +372,7 @@ func TestStranger(t *testing.T) {
 
 // TestFollowsServices: an address is announced while a service announces it.
 func TestFollowsServices(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		web, mail := svc("web", addrN(202)), svc("mail", addrN(203))
 		hosts := cluster(l, 1, web)
@@ -396,7 +396,7 @@ func TestFollowsServices(t *testing.T) {
 
 // TestReady: a node that does not serve yet claims nothing.
 func TestReady(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		h := l.host(1)
 		h.ready = false
@@ -416,7 +416,7 @@ func TestReady(t *testing.T) {
 // TestRulesComeFirst: a node takes an address once its rules are those of the view that chose it, however many
 // views have followed.
 func TestRulesComeFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		s := svc("web", addrN(202))
 		hosts := cluster(l, 3, s)
@@ -440,7 +440,7 @@ func TestRulesComeFirst(t *testing.T) {
 // TestIdleCostsNothing: the same plan again makes no frame, and the kernel is
 // told what it has to be told and no more.
 func TestIdleCostsNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		s := svc("web", addrN(202))
 		hosts := cluster(l, 3, s)

@@ -2,14 +2,14 @@ package announce
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/paths/neighbor"
+	"nodenet/test/harness/bubble"
 )
 
 func TestMachineThatWasOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l, list := newLAN(t), nodes(2)
 		list[0].DNSAddrs = append(list[0].DNSAddrs, ext6)
 		h := l.host(1)

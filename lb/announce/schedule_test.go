@@ -4,11 +4,11 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // addrsOfNode2 returns addresses that node2 of three holds, and that node3 would take next.
@@ -90,7 +90,7 @@ func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 		}, 50, 27 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newSite(t, nodes(3), addrsOfNode2(c.addresses)...)
 				if got := s.announcedBy(macN(2)); got != c.addresses {
 					t.Fatalf("node2 has announced %d addresses", got)
@@ -121,7 +121,7 @@ func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 
 // A failover skips the probes only for an address that the former owner has announced.
 func TestFailoverSparesAnotherHostsAddress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSiteBeside(t, nodes(3), addrN(202), addrN(202))
 		s.cut(macN(2))
 		time.Sleep(5 * time.Second)
@@ -134,7 +134,7 @@ func TestFailoverSparesAnotherHostsAddress(t *testing.T) {
 
 // node2 starts again, and probes its addresses while node3 still has them. node3's responses count too.
 func TestReturnStaysWithinTheHoldersBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		addrs := addrsOfNode2(20)
 		s := newSite(t, nodes(3), addrs...)
 		s.hosts[1].stop()

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -18,6 +17,7 @@ import (
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 var gatewayAddr, gatewayMAC = addrN(254), neighbor.MAC{2, 0, 0, 0, 8, 8}
@@ -140,7 +140,7 @@ func TestPowerCut(t *testing.T) {
 		"a dead third": {dead(nodes(3), 3), addrN(202), 2, 1, []string{"node1: node2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newSite(t, tt.nodes, tt.addr)
 				wantWho(t, s.lan, tt.addr, tt.holder)
 				s.cut(macN(tt.holder))
@@ -154,7 +154,7 @@ func TestPowerCut(t *testing.T) {
 
 // TestPowerCutBehindFirewall: the sync port is open only on a management network.
 func TestPowerCutBehindFirewall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		list := nodes(3)
 		for i := range list {
 			list[i].Advertise = netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})
@@ -226,7 +226,7 @@ func TestStandbyMovesNothing(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newSite(t, nodes(tt.nodes), addrN(202))
 				tt.fault(s)
 				time.Sleep(30 * time.Second)
@@ -240,7 +240,7 @@ func TestStandbyMovesNothing(t *testing.T) {
 
 // TestFilteredProbesMeanNothing: a holder that has never responded is not taken for dead.
 func TestFilteredProbesMeanNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		list := nodes(3)
 		list[1].LANs[0].Addr = netip.PrefixFrom(addrN(77), 24) // its kernel ignores requests for this one
 		s := newSite(t, list, addrN(202))
@@ -263,7 +263,7 @@ func TestWhoProbes(t *testing.T) {
 		"no floating IP": {nodes(3), nil, map[string]int{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newSite(t, tt.nodes, tt.addrs...)
 				time.Sleep(125 * time.Millisecond)
 				s.said()
@@ -311,7 +311,7 @@ func TestWatches(t *testing.T) {
 
 // TestWitnessRefusesBadRequests: a witness probes only nodes, and follows only what it has seen itself.
 func TestWitnessRefusesBadRequests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t, nodes(3), addrN(202))
 		call := func(method string, holder state.NodeID, at netip.Addr) error {
 			type suspicion struct {
@@ -340,7 +340,7 @@ func TestWitnessRefusesBadRequests(t *testing.T) {
 // TestFlappingLink: node2's link is 3 s down and 3 s up, and its own view elects it all the time. It takes the address
 // back only when node3 releases it.
 func TestFlappingLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t, nodes(3), addrN(202))
 		flapping := s.hosts[1]
 		unsteady := slices.Clone(s.nodes)
@@ -366,7 +366,7 @@ func TestFlappingLink(t *testing.T) {
 // TestUnnoticedOutage: node2 is off the LAN for two seconds without losing its carrier, like a paused VM. It yields to
 // the first announcement of node3, and announces again when it gets the address back.
 func TestUnnoticedOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t, nodes(3), addrN(202))
 		s.cut(macN(2))
 		time.Sleep(2 * time.Second)

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // wantAnnouncers checks which nodes have announced each address in turn. A node may have had no budget for its turn.
@@ -58,7 +58,7 @@ func TestOnlyTheHolderAnnounces(t *testing.T) {
 		for _, count := range []int{1, 6, 64} {
 			for wait := time.Duration(0); wait < repeatEvery; wait += 9700 * time.Millisecond {
 				t.Run(fmt.Sprint(name, "/", count, "/", wait), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) {
+					bubble.Test(t, func(t *testing.T) {
 						addrs := addrsOfNode2(count)
 						s := newSite(t, nodes(3), addrs...)
 						time.Sleep(wait)
@@ -96,7 +96,7 @@ func TestOnlyTheHolderAnnounces(t *testing.T) {
 // addresses are probed only rarely.
 func TestForgottenHolder(t *testing.T) {
 	for _, forgottenAfter := range []time.Duration{0, 3 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			s := newSite(t, nodes(3), addrN(202))
 			s.hosts[1].stop()
 			t.Cleanup(s.hosts[1].kernel.alone())

@@ -4,11 +4,11 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // webNodes are three nodes that name 192.0.2.202 with these terms. Their order for it is node2, node3, node1.
@@ -78,7 +78,7 @@ func TestWebTerm(t *testing.T) {
 // TestWebHolderWithOldTables: a node starts with tables in which it is the holder, and leaves the address to the node
 // that took it in the meantime.
 func TestWebHolderWithOldTables(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		holder, returned := l.host(1), l.host(2)
 		holder.run(viewOf(1, dead(webNodes(2, 1, 0), 2)))
@@ -98,7 +98,7 @@ func TestWebHolderWithOldTables(t *testing.T) {
 // TestWebHolderRestarts: gossip calls the holder dead while its daemon restarts, but its kernel answers.
 func TestWebHolderRestarts(t *testing.T) {
 	for _, a := range []netip.Addr{addrN(202), netip.MustParseAddr("2001:db8::200")} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			list := webNodes(1, 0)
 			list[0].Web.Addrs[0].Addr, list[1].Web.Addrs[0].Addr = a, a
 			l := newLAN(t)

@@ -387,6 +387,10 @@ func (c *compiler) stmt(s Stmt) {
 			c.add(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 			return
 		}
+		if s.AnyVersion {
+			c.add(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH})
+			return
+		}
 		c.need(s.V)
 		// Port, protocol or host unreachable: RFC 792, RFC 4443 §3.1.
 		code := [...]uint8{V4: 3, V6: 4}[s.V]

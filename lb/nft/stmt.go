@@ -177,11 +177,13 @@ type (
 	Masquerade struct{}
 	// Reject refuses: with a TCP reset or, for packets of one version, as port
 	// unreachable; with Protocol, of IPv4 only, as protocol unreachable; with Host as host unreachable.
+	// With AnyVersion it refuses both as port unreachable, which only tables of the family inet can.
 	Reject struct {
-		Reset    bool
-		V        Version
-		Protocol bool
-		Host     bool
+		Reset      bool
+		V          Version
+		Protocol   bool
+		Host       bool
+		AnyVersion bool
 	}
 	// Notrack keeps the packet out of conntrack and so out of NAT.
 	Notrack struct{}

@@ -133,6 +133,8 @@ func (s Reject) String() string {
 		return "reject with tcp reset"
 	}
 	switch {
+	case s.AnyVersion:
+		return "reject"
 	case s.Host && s.V == V6:
 		return "reject with icmpv6 no-route"
 	case s.Host:

@@ -235,7 +235,7 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 			t.p.Src = [...]netip.Addr{V4: netip.IPv4Unspecified(), V6: netip.IPv6Unspecified()}[VersionOf(t.p.Src)]
 			return "accept", ""
 		case Reject:
-			if !s.Reset && !t.is(s.V) {
+			if !s.Reset && !s.AnyVersion && !t.is(s.V) {
 				return "", ""
 			}
 			t.v.Action = "unreachable"

@@ -10,10 +10,11 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/overlay/wireguard"
+	"nodenet/test/harness/bubble"
 )
 
 func inWorld(t *testing.T, nodes int, test func(*testing.T, *world)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, nodes)
 		w.wantWay(3*time.Second, 0, 1, api.WayDirect)
 		test(t, w)

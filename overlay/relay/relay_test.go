@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 func nodeID(c string) state.NodeID { return state.NodeID(strings.Repeat(c, idSize)) }
@@ -64,7 +65,7 @@ func (c *client) sendTo(t *testing.T, to state.NodeID, text string) {
 }
 
 func TestPacketsPassWithTheirRealSender(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := newHub()
 		a := connect(t, h, anna)
 		a.sendTo(t, bert, "early")
@@ -83,7 +84,7 @@ func TestPacketsPassWithTheirRealSender(t *testing.T) {
 }
 
 func TestSlowAndSilentNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := connect(t, h, anna), connect(t, h, bert)
 		began := time.Now()
@@ -109,7 +110,7 @@ func FuzzFrames(f *testing.F) {
 		f.Add(bytes.Join([][]byte{{byte(k), 0, 1, 0}, whole}, nil))
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			h := newHub()
 			a := connect(t, h, anna)
 			_, _ = a.Write(input) // the hub may end the connection

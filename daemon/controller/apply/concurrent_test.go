@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -16,6 +15,7 @@ import (
 	"nodenet/daemon/controller/space"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
@@ -150,7 +150,7 @@ func TestConcurrentCommands(t *testing.T) {
 		"alias, then address":   {nil, do{addName("x.example")}, do{addName("192.0.2.1")}, do{addName("192.0.2.1")}, "db.example CNAME"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				a, b := split(t, tt.before...)
 				a.run(tt.earlier...)
 				b.run(tt.later...)
@@ -174,7 +174,7 @@ func TestConcurrentCommands(t *testing.T) {
 // it must never be missing.
 func TestAnyOrderOfArrival(t *testing.T) {
 	for seed := range uint64(40) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			a, b := split(t, db(1))
 			serial, c := split(t, db(1))
@@ -204,7 +204,7 @@ func TestAnyOrderOfArrival(t *testing.T) {
 }
 
 func TestWritesInOneMillisecond(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b := split(t, db(1))
 		time.Sleep(time.Second)
 		a.must(db(2, 3, 4)(a))
@@ -218,7 +218,7 @@ func TestWritesInOneMillisecond(t *testing.T) {
 }
 
 func TestLateNodeReportsNoConflict(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		for first := range 12 {
 			a, b := split(t, db(1))
 			a.run(db(2), db(3))
@@ -233,7 +233,7 @@ func TestLateNodeReportsNoConflict(t *testing.T) {
 }
 
 func TestRepeatedWritesLeaveNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b := split(t, db(1))
 		b.run(db(2))
 		a.run(db(1))
@@ -257,7 +257,7 @@ func TestTwoServicesClaimTheSame(t *testing.T) {
 			return nil
 		}
 	}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b := split(t)
 		holder := func(c *cluster, want string) {
 			t.Helper()
@@ -296,7 +296,7 @@ func TestNodePortTwiceInOneService(t *testing.T) {
 }
 
 func TestMarkOfAbandonedFileIsDeleted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := open(t)
 		c.run(db(1), removeName)
 		time.Sleep(25 * time.Hour)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/controller"
+	"nodenet/test/harness/bubble"
 )
 
 type syncingPeers struct {
@@ -20,7 +21,7 @@ func (p syncingPeers) Synced() <-chan struct{} { return p.synced }
 func TestRestoredNodeWaitsForPeer(t *testing.T) {
 	for name, restored := range map[string]bool{"restored": true, "restarted": false} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				peers := syncingPeers{synced: make(chan struct{})}
 				d := New(Options{Restored: restored, Env: controller.Env{Peers: peers, Log: slog.New(slog.DiscardHandler)}})
 				done := make(chan bool, 1)

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
 // A record that stayed would be in force again when the host boots with an earlier time.
 func TestFinishedPauseIsRemoved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		env := fake.New(t)
 		c := &Settings{Env: env.Env}
 		c.Now = time.Now

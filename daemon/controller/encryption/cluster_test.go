@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,6 +21,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // cluster is several Switches with tables of their own, in a bubble of package synctest.
@@ -57,7 +57,7 @@ type faults struct {
 
 // withCluster runs a test. The nodes are node1 and so on, at 10.0.0.1 and so on.
 func withCluster(t *testing.T, size int, test func(*cluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := &cluster{t: t}
 		for i := range size {
 			c.add(fmt.Sprint("node", i+1), netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}))

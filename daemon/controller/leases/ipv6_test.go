@@ -12,6 +12,7 @@ import (
 	"nodenet/dhcp/dhcp6"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
@@ -100,7 +101,7 @@ func TestMachine(t *testing.T) {
 
 // While one address is being bound, the next ones wait for each other, to share a commit.
 func TestBusyServerGathersIPv6(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		env := fake.New(t)
 		admitted := make(chan struct{})
 		p := Pool{Env: env.Env, Admitted: func(context.Context, uint64) error { <-admitted; return nil }}

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/config"
 	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
@@ -34,7 +34,7 @@ type world struct {
 }
 
 func inWorld(t *testing.T, test func(*world)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := &world{t: t, env: fake.New(t), holder: "server 2", errs: map[verb]error{}}
 		self := w.env.View().Nodes[0].Node
 		self.Features, self.Provider = state.Features(), []state.ProviderClaim{claim}

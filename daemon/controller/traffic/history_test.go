@@ -14,6 +14,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/controller"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 var shop = Key{Name: api.SeriesRequests, Route: "shop.example"}
@@ -26,7 +27,7 @@ func wantEnd(t *testing.T, s api.Series, end ...uint64) {
 }
 
 func TestHourIsKeptWithoutAClient(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		counters := map[Key]uint64{shop: 5000} // from before the daemon's start
 		tr := &Traffic{Env: controller.Env{Now: time.Now, Config: &config.Config{}},

@@ -7,13 +7,13 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
@@ -120,7 +120,7 @@ func TestLossNeedsAWitness(t *testing.T) {
 }
 
 func TestPatienceEndsInSilence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		ctx, cancel := patiently(t.Context(), firstLimit)
 		defer cancel()

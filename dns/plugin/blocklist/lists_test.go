@@ -21,6 +21,7 @@ import (
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/replace"
 )
 
@@ -167,7 +168,7 @@ func TestSchedule(t *testing.T) {
 }
 
 func TestFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		file := filepath.Join(dir, "list")
 		must(t, syscall.Mkfifo(file, 0o600))
@@ -328,7 +329,7 @@ func TestUnresolvedHost(t *testing.T) {
 func TestFileReplaced(t *testing.T) {
 	replace.Each(t, func(t *testing.T, f *replace.File) {
 		dir := t.TempDir()
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			f.Put("first.test")
 			l, stop := start(t, dir, f.Path)
 			synctest.Wait()

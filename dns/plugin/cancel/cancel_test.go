@@ -3,17 +3,17 @@ package cancel
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/test/harness/bubble"
 )
 
 func TestServe(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		slow := func(d time.Duration) plugin.Handler {
 			return func(ctx context.Context, _ *plugin.Query) (*wire.Msg, error) {
 				select {

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -15,6 +14,7 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/test/harness/bubble"
 )
 
 // logged asks n times, every second, with an error each time; then waits for
@@ -22,7 +22,7 @@ import (
 func logged(t *testing.T, text, fault string, n int) string {
 	t.Helper()
 	var b bytes.Buffer
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := plugintest.New(t, ".", text, Parse)
 		log := slog.New(slog.NewTextHandler(&b,
 			&slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {

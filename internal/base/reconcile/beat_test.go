@@ -6,12 +6,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 func TestIdleLoopsShareTheirWakeUps(t *testing.T) {
 	Stagger()
 	defer phase.Store(0)
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		woken := map[int64]bool{}
 		note := func() {
@@ -45,7 +47,7 @@ func TestIdleLoopsShareTheirWakeUps(t *testing.T) {
 // A pass for a change applies the difference only, so it is no resync.
 func TestChangesDoNotStarveTicks(t *testing.T) {
 	for _, every := range []time.Duration{7 * time.Second, 1100 * time.Millisecond} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var w world
 			l := start(t, &w, Options[int]{})
 			for rev := range uint64(100 * time.Second / every) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 func TestBudget(t *testing.T) {
@@ -23,7 +25,7 @@ func TestBudget(t *testing.T) {
 		"timers still fire": {pass: 100 * ms, again: 500 * ms, want: 120},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				var passes atomic.Int64
 				l := New(Options[int]{Tick: time.Hour, Apply: func(ctx context.Context, _ int, _ Why) (time.Duration, error) {
 					passes.Add(1)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // world is what a test's loop keeps equal to the desired number.
@@ -52,7 +54,7 @@ func start(t *testing.T, w *world, o Options[int]) *Loop[int] {
 }
 
 func TestApplies(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var w world
 		l := start(t, &w, Options[int]{})
 		for rev := range uint64(3) {
@@ -68,7 +70,7 @@ func TestApplies(t *testing.T) {
 }
 
 func TestSameCostsNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var w world
 		l := start(t, &w, Options[int]{Same: func(a, b int) bool { return a == b }})
 		l.Set(1, 7)
@@ -81,7 +83,7 @@ func TestSameCostsNothing(t *testing.T) {
 }
 
 func TestRetries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := world{fail: 3}
 		l := start(t, &w, Options[int]{Fix: func(error) string { return "run as root" }})
 		l.Set(1, 7)
@@ -98,7 +100,7 @@ func TestRetries(t *testing.T) {
 }
 
 func TestPanicStartsFromScratch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := world{crash: true}
 		l := start(t, &w, Options[int]{})
 		l.Set(1, 7)
@@ -114,7 +116,7 @@ func TestPanicStartsFromScratch(t *testing.T) {
 }
 
 func TestEventsAreCoalesced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var w world
 		l := start(t, &w, Options[int]{})
 		l.Set(1, 7)
@@ -141,7 +143,7 @@ func TestEventsAreCoalesced(t *testing.T) {
 }
 
 func TestTicks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := world{again: 3 * time.Second}
 		l := start(t, &w, Options[int]{Tick: 10 * time.Second})
 		time.Sleep(time.Minute)
@@ -162,7 +164,7 @@ func TestTicks(t *testing.T) {
 // TestEventsDoNotStarveTicks: what changes every few seconds is verified as
 // often as what never does.
 func TestEventsDoNotStarveTicks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var w world
 		l := start(t, &w, Options[int]{Tick: 10 * time.Second})
 		l.Set(1, 7)
@@ -184,7 +186,7 @@ func TestEventsDoNotStarveTicks(t *testing.T) {
 }
 
 func TestWaitEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		l := start(t, new(world), Options[int]{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"nodenet/internal/base/backoff"
+	"nodenet/test/harness/bubble"
 )
 
 // A schedule without Gap and Tick, as controllers use it, runs a pass for each event at once and is otherwise idle.
 func TestScheduleWithoutGapAndTick(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const s = time.Second
 		changed, woken := make(chan struct{}), make(chan struct{})
 		began := time.Now()

@@ -3,13 +3,14 @@ package reconcile
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // A starved process checks less often, but never stops, and applies changes and wanted passes at once.
 func TestStarvedScheduleOnlyPutsOffTicks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		SetStarved(true)
 		defer SetStarved(false)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -48,7 +49,7 @@ func TestStarvedScheduleOnlyPutsOffTicks(t *testing.T) {
 }
 
 func TestRespite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		if due, got := Next(Poll), <-Check(Poll); !got.Equal(due) {
 			t.Errorf("a check on time is %s late", got.Sub(due))
 		}

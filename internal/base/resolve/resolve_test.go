@@ -9,10 +9,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 func TestNameThatChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var response string
 		c := Cache{Lookup: func(ctx context.Context, _ string) (out []netip.Addr, _ error) {
 			switch response {

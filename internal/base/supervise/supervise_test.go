@@ -5,14 +5,15 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // TestLoop: a loop that panics is called again, later each time, until it
 // returns by itself.
 func TestLoop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p, end := New("lb", nil), errors.New("end")
 		var at []time.Time
 		err := p.Loop(t.Context(), func(context.Context) error {

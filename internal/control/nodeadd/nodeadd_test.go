@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"nodenet/api"
+	"nodenet/test/harness/bubble"
 )
 
 func TestPackageForAHost(t *testing.T) {
@@ -57,7 +57,7 @@ func TestVerify(t *testing.T) {
 		"no live peer":  {statuses: []api.Status{with("unknown", nil)}, err: "7946/udp"},
 		"never synced":  {statuses: []api.Status{{Encryption: "on"}}, err: "7947/udp"},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			calls, warning := 0, ""
 			err := verify(t.Context(), func() (api.Status, error) {
 				calls++

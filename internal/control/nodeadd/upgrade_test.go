@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/api"
 	"nodenet/internal/control/overssh"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 func TestVersionOfAPackage(t *testing.T) {
@@ -70,7 +70,7 @@ func TestUntilHealthy(t *testing.T) {
 			return st, nil
 		}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			start := time.Now()
 			_, err := watch{
 				status: func() (api.Status, error) { return c.after(time.Since(start)) },

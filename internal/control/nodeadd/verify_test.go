@@ -3,15 +3,15 @@ package nodeadd
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/api"
+	"nodenet/test/harness/bubble"
 )
 
 func TestOnlyLastingFailuresAreWarnings(t *testing.T) {
 	for lasts, want := range map[time.Duration][]string{3 * time.Second: nil, time.Hour: {"warning: drops: open it"}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			start := time.Now()
 			status := func() (api.Status, error) {
 				st := api.Status{Synced: true}

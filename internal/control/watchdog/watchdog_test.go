@@ -14,6 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/backoff"
+	"nodenet/test/harness/bubble"
 )
 
 // daemon has the times that the steps of a request take.
@@ -81,7 +82,7 @@ func TestWatch(t *testing.T) {
 		"all nodes":          {slow, get("", api.PathStatusAll), `3s waiting for the responses of all nodes\n1m0s <nil>`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				var got strings.Builder
 				began := time.Now()
 				note := func(s string) { fmt.Fprintln(&got, time.Since(began), s) }

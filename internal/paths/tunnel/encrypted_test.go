@@ -5,10 +5,10 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/report"
 )
 
@@ -62,7 +62,7 @@ func TestNarrowLine(t *testing.T) {
 		{name: "both", endpoint: "198.51.100.2:7947", reported: 1460, inner: 1216, want: 1216, warning: "over 1216"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				p := newEncryptedPair(t)
 				p.endpoint = netip.AddrPort{}
 				p.run(time.Hour)
@@ -92,7 +92,7 @@ func TestIdleTraffic(t *testing.T) {
 		"a black hole": func(a *fakeHost) { a.mtu = 1216 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				p := newEncryptedPair(t)
 				with(p.a)
 				p.run(24 * time.Hour)
@@ -123,7 +123,7 @@ func TestIdleFaults(t *testing.T) {
 	} {
 		for busy, limit := range map[bool]time.Duration{false: c.idle, true: c.busy} {
 			t.Run(fmt.Sprintf("%s, busy %t", c.name, busy), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					p := newEncryptedPair(t)
 					p.run(10 * time.Hour)
 					c.fault(p)

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/report"
 )
 
@@ -190,7 +190,7 @@ func TestFindings(t *testing.T) {
 		{name: "no echoes at all", plain: true, with: func(a, b *fakeHost) { b.noPing = true }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				changes := 0
 				a, b := newHost(idA, func() { changes++ }), newHost(idB, func() {})
 				a.peer, b.peer = b, a
@@ -250,7 +250,7 @@ func TestFindings(t *testing.T) {
 
 // Workloads would keep a smaller MTU for ten minutes.
 func TestLossDoesNotLowerTheMTU(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b := newHost(idA, func() {}), newHost(idB, func() {})
 		a.peer, b.peer, a.coin = b, a, rand.New(rand.NewPCG(1, 2))
 		a.Set(1500, []Way{{Node: idB, Name: "b", Alive: true, Local: addrA, Remote: addrB, Port: 4789, TunnelID: 1}})
@@ -264,7 +264,7 @@ func TestLossDoesNotLowerTheMTU(t *testing.T) {
 
 // A new node does not make others' path MTUs unknown.
 func TestFindingsStay(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a, b := newHost(idA, func() {}), newHost(idB, func() {})
 		a.peer, b.peer, a.mtu = b, a, 1400
 		ways := []Way{{Node: idB, Alive: true, Local: addrA, Remote: addrB, Port: 4789}}
@@ -290,7 +290,7 @@ func TestFindingsStay(t *testing.T) {
 
 // The cost of a round does not grow with the cluster.
 func TestLargeCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		a := newHost(idA, func() {})
 		a.peer = newHost(idB, func() {})
 		busy := map[state.NodeID]bool{}

@@ -3,10 +3,10 @@ package tunnel
 import (
 	"maps"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 // startWithTwoPeers gives both paths the same conditions.
@@ -28,7 +28,7 @@ func (g *grayNet) verdicts() map[state.NodeID]state.PathVerdict {
 
 func TestSharedLossAvoidsNothing(t *testing.T) {
 	for seed := range uint64(8) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			g := startWithTwoPeers(t, seed)
 			g.change(conditions{loss: 0.36, peersLossy: true})
 			time.Sleep(time.Minute)
@@ -47,7 +47,7 @@ func TestSharedLossAvoidsNothing(t *testing.T) {
 }
 
 func TestOwnLossAvoidsAllPeers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startWithTwoPeers(t, 0)
 		g.change(conditions{loss: 0.36})
 		time.Sleep(8 * time.Second)
@@ -63,7 +63,7 @@ func TestOwnLossAvoidsAllPeers(t *testing.T) {
 }
 
 func TestOutageOfAllPathsHasNoQuietPeriod(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startWithTwoPeers(t, 0)
 		g.change(conditions{cut: true})
 		time.Sleep(10 * time.Second)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,6 +15,7 @@ import (
 	"nodenet/internal/paths"
 	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/report"
 )
 
@@ -273,7 +273,7 @@ func TestVerdicts(t *testing.T) {
 			for reason, use := range map[string]Use{"traffic": withServices, "candidate": asCandidate} {
 				t.Run(c.name+", "+kind+", "+reason, func(t *testing.T) {
 					for seed := range uint64(4) {
-						synctest.Test(t, func(t *testing.T) {
+						bubble.Test(t, func(t *testing.T) {
 							healthy := conditions{idle: !use.Services}
 							faulty := c.fault
 							faulty.idle = healthy.idle
@@ -307,7 +307,7 @@ func TestVerdicts(t *testing.T) {
 
 func TestFlappingLinkStaysAvoided(t *testing.T) {
 	for seed := range uint64(8) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			g := startGray(t, grayWays["tunnel"], withServices, conditions{}, seed)
 			g.change(conditions{flapping: true})
 			if took := g.await(brokenText); took > 15*time.Second {
@@ -334,7 +334,7 @@ func TestLateIsNoFault(t *testing.T) {
 	} {
 		for kind, w := range grayWays {
 			t.Run(name+", "+kind, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					g := startGray(t, w, withServices, conditions{hidden: c.hidden}, 0)
 					g.change(c)
 					time.Sleep(10 * time.Minute)
@@ -349,7 +349,7 @@ func TestLateIsNoFault(t *testing.T) {
 
 func TestShortOutageIsNoFault(t *testing.T) {
 	for seed := range uint64(8) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			g := startGray(t, grayWays["tunnel"], withServices, conditions{}, seed)
 			g.change(conditions{cut: true})
 			time.Sleep(3 * time.Second)
@@ -363,7 +363,7 @@ func TestShortOutageIsNoFault(t *testing.T) {
 }
 
 func TestRelapseDoublesTheQuietPeriod(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startGray(t, grayWays["tunnel"], withServices, conditions{}, 0)
 		quietPeriod := func() time.Duration {
 			g.change(conditions{halfBond: true})
@@ -384,7 +384,7 @@ func TestRelapseDoublesTheQuietPeriod(t *testing.T) {
 }
 
 func TestVerdictOutlastsSuspicionButNotDeath(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startGray(t, grayWays["tunnel"], withServices, conditions{}, 0)
 		w := g.way
 		w.Alive = false
@@ -424,7 +424,7 @@ func TestIdlePathsGetNoBursts(t *testing.T) {
 		"metered, idle and cut off": {"encrypted", withServices, conditions{idle: true, metered: true, cut: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				g := startGray(t, grayWays[c.kind], c.use, c.is, 0)
 				time.Sleep(time.Hour)
 				if _, _, probes := g.seen(); probes > 0 {
@@ -438,7 +438,7 @@ func TestIdlePathsGetNoBursts(t *testing.T) {
 // A path that is not watched gets its verdict after a try has lost a probe, or when the other node asks.
 func TestAlerts(t *testing.T) {
 	t.Run("a lost probe on a metered path with traffic", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			g := startGray(t, grayWays["encrypted"], withServices, conditions{metered: true}, 0)
 			g.change(conditions{metered: true, noTunnel: true})
 			if took := g.await(brokenText); took > calm+8*time.Second {
@@ -447,7 +447,7 @@ func TestAlerts(t *testing.T) {
 		})
 	})
 	t.Run("the other node asks, and is told", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			g := startGray(t, grayWays["tunnel"], withServices, conditions{idle: true}, 8)
 			g.change(conditions{idle: true, halfBond: true})
 			if _, err := g.answer(t.Context(), idB, knock{Port: 4789}); err != nil {
@@ -466,7 +466,7 @@ func TestAlerts(t *testing.T) {
 }
 
 func TestWatchOfLargeClusterIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := startGray(t, grayWays["routes"], withServices, conditions{}, 0)
 		var ways []Way
 		for i := range 1000 {

@@ -16,6 +16,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"nodenet/internal/state"
+	"nodenet/test/harness/bubble"
 )
 
 func must(t testing.TB, err error) {
@@ -85,7 +86,7 @@ func TestWhenChangesReachTheCopy(t *testing.T) {
 	mayWait := []state.Kind{state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon,
 		state.KindSlice, state.KindObjectProblems, state.KindWatcher}
 	ofWorkloads := []state.Kind{state.KindEndpoint, state.KindReleased, state.KindFixedAddr}
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db, path := withCopy(t, t.TempDir())
 		for _, kind := range append(state.Kinds(), "of-a-later-release") {
 			must(t, db.Commit(record(kind, self, string(kind), "new"), nil, nil))
@@ -133,7 +134,7 @@ func TestOlderReleaseWrites(t *testing.T) {
 }
 
 func TestCopyThatCannotBeWrittenIsRemoved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db, path := withCopy(t, t.TempDir())
 		readOnly, err := os.Open(path)
 		must(t, errors.Join(err, db.copy.file.Close()))
@@ -192,7 +193,7 @@ func TestCopyIsBounded(t *testing.T) {
 
 // TestWritesOfAHome: 60 clients renew their leases every hour, and there are 20 commands and 50 container starts.
 func TestWritesOfAHome(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		db, _ := withCopy(t, t.TempDir())
 		const block = 4096
 		var written, size int64

@@ -14,6 +14,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/ipam"
+	"nodenet/test/harness/bubble"
 )
 
 var (
@@ -151,7 +152,7 @@ func wantLikeNew(t *testing.T, c *cluster) {
 }
 
 func TestClusterDoesNotAge(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := filled(t)
 		c.wear(*rounds)
 		t.Logf("before the retention times have passed: %+v", stored(c, c.nodes[0].Store.Snapshot()))
@@ -161,7 +162,7 @@ func TestClusterDoesNotAge(t *testing.T) {
 
 // The heir needs more records than one message holds.
 func TestLeaveWithManyServices(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.nodes[0].write(func(*state.Snapshot) (ops []state.Op, _ error) {
 			for i := range 5000 {
@@ -180,7 +181,7 @@ func TestLeaveWithManyServices(t *testing.T) {
 
 // No node gives its ranges to one that is leaving too.
 func TestNodesLeaveTogether(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 6)
 		for _, n := range c.nodes {
 			n.serve(n.Config.Node.Name)

@@ -3,14 +3,14 @@ package aging
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/ipam"
+	"nodenet/test/harness/bubble"
 )
 
 func TestLeaveKeepsItsBlocksUntilPeersHaveApplied(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		leaver, slow := c.nodes[0], c.nodes[2]
 		kept := false
@@ -28,7 +28,7 @@ func TestLeaveKeepsItsBlocksUntilPeersHaveApplied(t *testing.T) {
 }
 
 func TestLeaveGoesOnWithoutAPeerInTrouble(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		c.nodes[2].members.Env.Wait = func(ctx context.Context, _ uint64) error { <-ctx.Done(); return ctx.Err() }
 		c.nodes[3].side = 1 // unreachable, and not yet known as dead
@@ -41,7 +41,7 @@ func TestLeaveGoesOnWithoutAPeerInTrouble(t *testing.T) {
 }
 
 func TestASlowPeerConfirmsOnlyWhatItHasApplied(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		began, applied := time.Now(), time.After(6*time.Second)
 		c.nodes[2].members.Env.Wait = func(ctx context.Context, _ uint64) error {

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
 	"nodenet/ipam"
+	"nodenet/test/harness/bubble"
 )
 
 // isolate cuts one node off, or none.
@@ -31,7 +31,7 @@ func TestNetworkAddWithAnyNodeDown(t *testing.T) {
 	for _, size := range []int{2, 3, 5} {
 		for _, prefix := range []string{"", "10.77.0.0/24"} {
 			t.Run(fmt.Sprint(size, prefix), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
 					c := newCluster(t, size)
 					for round := range 3 * size {
 						for i := range size {
@@ -83,7 +83,7 @@ func TestNetworkAddOnBothSides(t *testing.T) {
 		"two names, one range": {names: [2]string{"a", "b"}, prefix: "10.77.0.0/24", reported: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				c := newCluster(t, 2)
 				c.isolate(c.nodes[0])
 				for i, n := range c.nodes {
@@ -111,7 +111,7 @@ func TestNetworkAddOnBothSides(t *testing.T) {
 }
 
 func TestRepeatedNetworkAddCounts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		c.isolate(c.nodes[0])
@@ -128,7 +128,7 @@ func TestRepeatedNetworkAddCounts(t *testing.T) {
 }
 
 func TestUndoneRemovalIsReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		c.isolate(c.nodes[0])
@@ -144,7 +144,7 @@ func TestUndoneRemovalIsReported(t *testing.T) {
 
 // An earlier release may copy the networks again between `leave` and its exit.
 func TestFormerMemberKeepsNoRing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		shop, leaver := c.nodes[0].addNetwork("shop", ""), c.nodes[2]
 		leaver.space.Goodbye = func(ctx context.Context) error {
@@ -163,7 +163,7 @@ func TestFormerMemberKeepsNoRing(t *testing.T) {
 }
 
 func TestLeavingNodeCopiesNoNetwork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		leaver := c.nodes[1]

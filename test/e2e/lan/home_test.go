@@ -36,6 +36,7 @@ func TestSystemHome(t *testing.T) {
 	h.provider()
 	h.Host("home-laptop", "192.168.1.2")
 	h.Host("home-tablet", "192.168.1.3")
+	h.Host("home-phone", "192.168.1.4")
 	h.follow("Start with one node")
 	h.resolves("laptop", "doubleclick.net", "0.0.0.0")
 	h.Until(scenario.Machine, "ip netns exec home-laptop dig +noall +answer @192.168.1.53 example.org", `\s(300|2\d\d)\s+IN`)
@@ -46,8 +47,9 @@ func TestSystemHome(t *testing.T) {
 	laptop := h.lease("laptop")
 	h.follow("Check it")
 	h.resolves("laptop", "shop.example.com", "0.0.0.0")
-	h.follow("Everyday changes")
 	h.lease("tablet")
+	h.lease("phone")
+	h.follow("Everyday changes")
 	answers := func() {
 		t.Helper()
 		for name, want := range map[string]string{"laptop.home.arpa": laptop, "nas.home.arpa": "192.168.1.10",
@@ -162,6 +164,7 @@ func (h home) resolves(client, name, want string) {
 // commands changes settings and changes them back.
 func (h home) commands() {
 	h.Want(h.Shell("node2", `set -e
+		nodectl dns group add kids tablet; nodectl dns block games.example.com --group kids
 		nodectl dns group add kids TV --unfiltered; nodectl dns group add kids phone; nodectl dns group ls
 		nodectl dns group rm kids tv phone; nodectl dns group add kids --unfiltered=false
 		nodectl dns upstream set 192.168.1.9 --domain LAN,10.0.0.0/22; nodectl dns upstream ls

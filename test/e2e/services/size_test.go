@@ -2,7 +2,6 @@ package services
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -10,10 +9,6 @@ import (
 	"nodenet/test/harness/scenario"
 	"nodenet/test/repo/budget"
 )
-
-// whileJoining is the shared chain for one backend. A node has it only if it has seen one peer's name server before
-// the other's, which depends on the order of their starts.
-var whileJoining = regexp.MustCompile(`(?m)^\tchain lb-1 \{\n.*\n\t\}\n\n`)
 
 // The ruleset of a default node is short, and is short again after its last service has gone.
 func TestDefaultRuleset(t *testing.T) {
@@ -24,7 +19,7 @@ func TestDefaultRuleset(t *testing.T) {
 	s.Run("node1", "nodectl wait --converged")
 	first := s.Run("node1", "nft list ruleset")
 	budget.Check(t, "base chains of a default node", strings.Count(first, " hook "))
-	budget.Check(t, "lines of the default ruleset", strings.Count(whileJoining.ReplaceAllString(first, ""), "\n"))
+	budget.Check(t, "lines of the default ruleset", strings.Count(first, "\n"))
 
 	s.Run("node1", "nodectl service add web --port 80 --select app=web --node-port 30080")
 	s.Until(scenario.Machine, "ip netns exec "+client.Name+" curl -sm 2 http://192.168.1.11:30080", "web")

@@ -20,6 +20,7 @@ import (
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
@@ -144,7 +145,7 @@ type bed struct {
 
 // inBed runs a test of a node that serves no LAN yet.
 func inBed(t *testing.T, test func(*bed)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		b.start()
 		test(b)

@@ -5,16 +5,16 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // inCluster is inBed with peers.
 func inCluster(t *testing.T, test func(*bed, *fakePeers)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		peers := &fakePeers{watchers: map[state.NodeID]*Watcher{}}
 		b := newBed(t)
 		b.Peers = peers

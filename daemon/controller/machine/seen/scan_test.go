@@ -4,12 +4,12 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/api"
 	"nodenet/internal/paths/neighbor"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 	"nodenet/test/harness/fake"
 )
 
@@ -28,7 +28,7 @@ func TestScan(t *testing.T) {
 		"large budget":   {200, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				b := newBed(t)
 				b.budget = neighbor.NewBudget(test.rate)
 				b.start()

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 // The daemon is frozen for 20 s during its first check. The times are virtual.
@@ -26,7 +26,7 @@ func TestFreezeDuringCheck(t *testing.T) {
 			want: []string{"refused"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				var failures []string
 				var thawed atomic.Bool
 				r := New(Options{Logger: slog.New(slog.DiscardHandler),

@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"nodenet/test/harness/bubble"
 )
 
 // world is backends that answer as they are told, and a place for results.
@@ -101,7 +103,7 @@ func same(t *testing.T, what string, want, got []string) {
 }
 
 func TestRiseAndFall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		d := tcp("a")
 		d.Interval, d.Rise, d.Fall = spec.Duration(10*time.Second), 2, 3
@@ -136,7 +138,7 @@ func TestRiseAndFall(t *testing.T) {
 // The first answer about a backend of which nothing is known counts at once:
 // one that does not listen yet gets no connections.
 func TestFirstAnswerCounts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		w.says(errors.New("refused"))
 		w.kept["known"] = state.Health{OK: true, Since: spec.TimeOf(time.Now())}
@@ -151,7 +153,7 @@ func TestFirstAnswerCounts(t *testing.T) {
 // One that hangs, and a hundred that do, leave the others' schedule alone, and
 // no check is asked while its last question is under way.
 func TestHangingCheckDelaysNoOther(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		under := map[string]int{}
 		w.answer = func(ctx context.Context, p Probe) error {
@@ -194,7 +196,7 @@ func TestHangingCheckDelaysNoOther(t *testing.T) {
 }
 
 func TestChecksSpread(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		assignments := map[string]Assignment{}
 		for i := range 200 {
@@ -218,7 +220,7 @@ func TestChecksSpread(t *testing.T) {
 
 // A slow start goes up by eighths, survives a restart and ends for good.
 func TestSlowStart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		d := tcp("a")
 		d.SlowStart, d.Created = 80*time.Second, time.Now()
@@ -247,7 +249,7 @@ func TestSlowStart(t *testing.T) {
 // Without a check a slow start begins when the endpoint becomes ready, and a
 // backend that was there before the service is not new.
 func TestSlowStartWithoutCheck(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		old := Assignment{SlowStart: 8 * time.Second, Ready: true, Created: time.Now().Add(-time.Minute)}
 		booting := Assignment{SlowStart: 8 * time.Second, Created: time.Now()}
@@ -264,7 +266,7 @@ func TestSlowStartWithoutCheck(t *testing.T) {
 }
 
 func TestResultIsStoredLater(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		w.broken = true
 		w.says(errors.New("refused"))
@@ -280,7 +282,7 @@ func TestResultIsStoredLater(t *testing.T) {
 }
 
 func TestSetChangesAndEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld()
 		r := w.run(t, map[string]Assignment{"a": tcp("a"), "b": tcp("b")})
 		time.Sleep(5 * time.Second)
@@ -323,7 +325,7 @@ func TestMetricNames(t *testing.T) {
 // The result of a node that checked the same backend during a partition must not outlast it.
 func TestOtherCheckersResultIsCorrected(t *testing.T) {
 	for _, answer := range []error{nil, errors.New("refused")} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld()
 			w.says(answer)
 			w.run(t, map[string]Assignment{"a": tcp("a")})

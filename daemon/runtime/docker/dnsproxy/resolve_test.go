@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/test/harness/bubble"
 )
 
 // oneContainer implements Containers.
@@ -95,7 +95,7 @@ func TestPrecedence(t *testing.T) {
 		"at boot, a dead upstream":     {nil, ofCluster, silent, ofCluster, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				var queries atomic.Int32
 				r := resolver{Proxies: New(nodeWith(tt.node), &oneContainer{facts: tt.facts}, nil)}
 				r.dial = func(context.Context, bool) (net.Conn, error) {
