@@ -215,31 +215,6 @@ func TestSingleLabelsOnLAN(t *testing.T) {
 	}
 }
 
-// rewriteRecipe is what the manual of earlier releases told users to write.
-const rewriteRecipe = `network home 192.168.1.0/24 {
-    uplink eth0
-    gateway 192.168.1.1
-    range 192.168.1.100-192.168.1.199
-    dhcp {
-        lease 12h
-        namespace home
-        domain home.arpa
-        dns_address 192.168.1.53
-        reserve 192.168.1.20 printer
-    }
-}
-.:53 {
-    rewrite name suffix .home.arpa .home.pod.cluster.local answer auto
-    rewrite name suffix .in-addr.arpa .in-addr.arpa answer value (.*)\.home\.pod\.cluster\.local {1}.home.arpa
-    cluster cluster.local in-addr.arpa {
-        fallthrough in-addr.arpa
-    }
-    forward . 9.9.9.9
-    cache 30
-    reload
-}
-`
-
 // TestSharedDomain: the names that another server has in a LAN's domain stay its own.
 func TestSharedDomain(t *testing.T) {
 	for _, domain := range []string{"example.com", "corp.local"} {

@@ -40,7 +40,7 @@ type event struct {
 	harmless  bool   // no node is lastingly worse than another, so no address may move twice
 	failsOver bool   // the takeover from a dead holder moves addresses, and the reactions must add no move
 	helps     string // the clients whose names begin like this must lose fewer requests with the reactions
-	runs int // of the event, whose losses are summed; 0: one
+	runs      int    // of the event, whose losses are summed; 0: one
 }
 
 // outcome is what an event has cost one cluster.
@@ -265,7 +265,7 @@ func TestJudge(t *testing.T) {
 		"noise":           {with: outcome{lost: 1100}, without: outcome{lost: 1000}},
 		"a cost":          {with: outcome{lost: 1150}, without: outcome{lost: 1000}, want: "the reactions lose more"},
 		"a small cost":    {event: event{harmless: true}, with: outcome{lost: 11}, want: "the reactions lose more"},
-		"a burst": {event: event{harmless: true, runs: 5}, with: outcome{lost: 16}, want: "the reactions lose more"},
+		"a burst":         {event: event{harmless: true, runs: 5}, with: outcome{lost: 16}, want: "the reactions lose more"},
 		"one move":        {event: event{harmless: true}, with: outcome{moves: 1}},
 		"away and back":   {event: event{harmless: true}, with: outcome{moves: 2}, want: "an address moves twice"},
 		"a real failover": {with: outcome{moves: 2}, without: outcome{lost: 100}},

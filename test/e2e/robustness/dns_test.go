@@ -52,8 +52,7 @@ func (d draw) dns() operation {
 // dnsOptions always names the same option, so the result does not depend on what the node had.
 func (d draw) dnsOptions() operation {
 	o := object{"dns_options", "cluster"}
-	switch {
-	case d.command == "dns option rm":
+	if d.command == "dns option rm" {
 		return d.op("allow-bypass", write{object: o, unknown: true}).unless(missing) // as `dns log off`
 	}
 	return d.op("--allow-bypass", put(o, "allow_bypass"))

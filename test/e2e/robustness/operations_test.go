@@ -304,12 +304,12 @@ var trustMode = object{"trust", "open"}
 
 func (d draw) trust() operation {
 	o, verb := d.object("trust"), strings.TrimPrefix(d.command, "trust ")
-	switch {
-	case verb == "open":
+	switch verb {
+	case "open":
 		return d.op("", put(trustMode, exists))
-	case verb == "close":
+	case "close":
 		return d.op("", remove(trustMode))
-	case verb == "rm":
+	case "rm":
 		return d.remove()
 	}
 	return d.op(o.name, put(o, verb))
@@ -340,8 +340,7 @@ func published(node, port int) object { return object{"publish", fmt.Sprintf("no
 var ipv4Only = object{"publish-ipv6", "off"}
 
 func (d draw) publishIPv6() operation {
-	switch {
-	case d.command == "publish ipv6 off":
+	if d.command == "publish ipv6 off" {
 		return d.op("", put(ipv4Only, exists))
 	}
 	return d.op("", remove(ipv4Only))
