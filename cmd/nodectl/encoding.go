@@ -10,7 +10,7 @@ import (
 
 // encodingFlag adds --encoding to an importer. Without the flag, *e stays nil.
 func encodingFlag(cmd *cobra.Command, e *encoding.Encoding) {
-	const usage = "the `ENCODING` of text that is not UTF-8 and has no byte-order mark, such as windows-1251 or shift_jis"
+	const usage = "the `ENCODING` of files without a byte-order mark, such as windows-1251 or shift_jis (default UTF-8)"
 	cmd.Flags().Func("encoding", usage, func(name string) (err error) {
 		*e, err = htmlindex.Get(name)
 		if err != nil {
