@@ -182,7 +182,7 @@ func (d *decoder) invalid(char []byte) {
 	}
 	remedy := "save the file as UTF-8"
 	if d.imported {
-		remedy += ", or name its encoding, as in --encoding windows-1252"
+		remedy += ", or name its encoding with --encoding, such as windows-1252, windows-1251 or shift_jis"
 	}
 	d.out.Flaws.Add(d.line, "%s: %s", cause, remedy)
 	if d.undecoded.Count == 0 {

@@ -56,8 +56,8 @@ func (u *upgrade) confirmOutdated() (outdated []*target, _ error) {
 		}
 	}
 	if len(outdated) > 0 && !u.MayStop(names) {
-		return nil, fmt.Errorf("a release before %s cannot be upgraded one node at a time: add --yes to stop the "+
-			"daemons of %s together", release.Baseline, word.List(names, 10))
+		return nil, fmt.Errorf("a release before %s must stop for the upgrade, and that was not confirmed: "+
+			"add --yes to stop the daemons of %s", release.Baseline, word.List(names, 10))
 	}
 	return outdated, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 
+	"nodenet/internal/base/release"
 	"nodenet/internal/control/overssh"
 )
 
@@ -39,8 +40,12 @@ func (t *target) saveSnapshot() error {
 	return nil
 }
 
-// loadBaseline reads the baseline of an unfinished upgrade, if there is one.
+// loadBaseline reads the baseline of an unfinished upgrade, if there is one. A refused package leaves one behind
+// although it has replaced nothing.
 func (t *target) loadBaseline() error {
+	if release.IsOutdated(t.installed.version) && t.installed.state == "installed" {
+		return nil
+	}
 	text, err := t.run("[ ! -e " + baselineFile + " ] || { cat " + baselineFile + "; echo ' '; }")
 	if err != nil || text == "" {
 		return err

@@ -218,7 +218,7 @@ func (u *upgrade) awaitHealthy(ctx context.Context, t *target) error {
 	}
 	st, err := w.untilHealthy(ctx)
 	if _, unhealthy := errors.AsType[unhealthyError](err); unhealthy {
-		return fmt.Errorf("%w\nto upgrade the other nodes regardless, leave this one out", err)
+		return fmt.Errorf("%w\nto upgrade the other nodes regardless, leave this one out, or delete %s there", err, baselineFile)
 	} else if err != nil {
 		return err
 	}

@@ -51,6 +51,7 @@ func TestSystemTarball(t *testing.T) {
 	}
 	const sums = "sha256sum "
 	before := c.Run(sums + strings.Join(settings, " "))
+	c.Run("tar -xzf /share/nodenet.tar.gz preinstall && ./preinstall")
 	c.Run(unpack + defaults + "systemctl restart nodenet")
 	c.healthy()
 	c.answers("web")

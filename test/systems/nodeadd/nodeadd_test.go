@@ -71,15 +71,16 @@ func (s site) createTheCluster() {
 		systemd-run -u locker perl -MFcntl -e '
 		open F, ">/var/lib/dpkg/lock-frontend"; fcntl F, F_SETLKW, $l = pack "sx62", F_WRLCK; mkdir "/run/locked"; sleep'`)
 	s.first.Until("test -e /run/locked")
+	docker := s.first.Run(dockerPID)
 	s.exits(0, s.laptop, `mv .ssh/known_hosts known
 		after() { timeout 120 sh -c 'until grep -qs "$0" screen; do sleep 0.1; done' "$1"; }
 		{
 			after 'continue connecting' && echo yes
 			after 'password for sudo' && echo open sesame
 			after 'Waiting for cache lock' && ssh -n server1 systemctl stop locker >/dev/null
-			after 'restart Docker now' && echo y
 		} | script -fqec './nodectl node add --init --package /share ssh://admin@server1' screen`,
-		"Waiting for cache lock", "restarted Docker", "server1 +first +Docker")
+		"Waiting for cache lock", "server1 +first +Docker")
+	s.Want(s.first.Run("test ! -e /etc/docker/daemon.json; "+dockerPID), "^"+docker+"$")
 	s.laptop.Run("mv known .ssh/known_hosts")
 	s.Want(s.first.Run("journalctl -u ssh | grep -c 'Accepted.* admin '"), "^1$")
 }
@@ -136,11 +137,10 @@ func (s site) finishStepByStep() {
 	s.exits(1, s.laptop, addSecond+" --yes", "would delete the volume at /data", "server2 +- +failed")
 	s.second.Run("docker rm -f scratch; cmp Nodefile /etc/nodenet/Nodefile; nodectl status | grep '1 node'")
 
-	s.exits(0, s.laptop, servers.AtTerminal(addSecond, "n"), "wrote the cluster's address ranges",
-		"would start these containers again: mine", "restart Docker now", "joined .* systemctl restart docker")
+	s.exits(0, s.laptop, addSecond, "wrote the cluster's address ranges", "joined .* nodectl runtime setup --restart")
 	s.second.Run("cmp Nodefile /etc/nodenet/Nodefile.orig")
-	s.exits(0, s.laptop, addSecond+" -o json 2>/dev/null", `\A\[`, `"result": "member"`, `"then": \[\s+"systemctl restart docker"`)
-	s.Want(s.second.Run(dockerPID), "^"+docker+"$")
+	s.exits(0, s.laptop, addSecond+" -o json 2>/dev/null", `\A\[`, `"result": "member"`, `"then": \[\s+"nodectl runtime setup --restart"`)
+	s.Want(s.second.Run("test ! -e /etc/docker/daemon.json; "+dockerPID), "^"+docker+"$")
 
 	s.exits(0, s.laptop, addSecond+" --yes", "restarted Docker", "started these containers again: mine")
 	s.second.Run("systemctl stop nodenet")

@@ -26,6 +26,11 @@ func (u upgrader) together() {
 		u.T().Errorf("a refused upgrade has changed the host from\n%s\nto\n%s", before, after)
 	}
 
+	// The installed nodectl leaves its record of the node's health behind when the package refuses.
+	u.lan.Each(`mkdir -p /var/lib/nodenet/upgrade; echo '{"reached":["server1"]}' >/var/lib/nodenet/upgrade/baseline.json`)
+	u.third.Run(`nodectl service add known --port 80 --select app=none; nodectl ingress add /known known
+		nodectl wait --converged --timeout 1m`)
+
 	// If no host gets the package, the old daemons run again. Otherwise a host that fails stays stopped.
 	const hook = "/etc/apt/apt.conf.d/99fail"
 	u.lan.Each(`echo 'DPkg::Pre-Invoke {"false";};' >` + hook)
@@ -36,4 +41,5 @@ func (u upgrader) together() {
 	u.exits(1, "--yes "+newPackage+all, "server1 +upgraded", "server2 +upgraded", "server3 +failed .*stays stopped")
 	u.third.Run("! systemctl is-active nodenet; rm " + hook)
 	u.exits(0, "--yes "+newPackage+all, "server3 +upgraded +"+u.old)
+	u.third.Run("nodectl ingress rm /known; nodectl service rm known")
 }

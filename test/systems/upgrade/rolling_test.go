@@ -170,8 +170,9 @@ func TestSystemOutdatedNodeReturns(t *testing.T) {
 			c.Until("node1", "nodectl name add later.example.org 192.0.2.3")
 			c.install(c.old)
 			c.start("node3")
-			c.untilStatus("node1", "nodectl", `node3: refused, because nodenet there is older than 0\.4\.0`)
 			c.untilStatus("node3", c.old, `node3 runs a release of nodenet before 0\.4\.0`)
+			c.install(today) // it is also the nodectl of the nodes' scripts
+			c.untilStatus("node1", "nodectl", `node3: refused, because nodenet there is older than 0\.4\.0`)
 			c.Reject(c.Run("node1", "nodectl peers"), `^node3 .*alive`)
 			c.Reject(c.Run("node3", c.old+" name ls"), "later")
 			if out, err := c.join(c.old, c.unused); err == nil || !strings.Contains(out, "before 0.4.0") {
@@ -179,9 +180,8 @@ func TestSystemOutdatedNodeReturns(t *testing.T) {
 			}
 
 			c.stop("node3")
-			c.install(today)
 			c.start("node3")
-			c.Run("node3", "nodectl dns wait later.example.org --timeout 1m")
+			c.Until("node3", "nodectl dns wait later.example.org --timeout 1m")
 			c.untilStatus("node1", "nodectl", `^node3 +alive`, `^gossip +(ok|warn)`)
 		})
 	}
