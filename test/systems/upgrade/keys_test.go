@@ -59,7 +59,7 @@ func TestCBORKeys(t *testing.T) {
 func cborKeys(t *testing.T) map[string]bool {
 	specs := map[string]ast.Expr{}
 	must(t, filepath.WalkDir("../../..", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() && slices.Contains([]string{"test", "testdata", "bin", "compat", ".git"}, d.Name()) {
+		if err != nil || d.IsDir() && slices.Contains([]string{"test", "testdata", "bin", ".git"}, d.Name()) {
 			return cmp.Or(err, fs.SkipDir)
 		}
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
