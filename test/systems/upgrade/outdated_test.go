@@ -27,9 +27,8 @@ func (u upgrader) together() {
 	}
 
 	// The installed nodectl leaves its record of the node's health behind when the package refuses.
-	u.lan.Each(`mkdir -p /var/lib/nodenet/upgrade; echo '{"reached":["server1"]}' >/var/lib/nodenet/upgrade/baseline.json`)
-	u.third.Run(`nodectl service add known --port 80 --select app=none; nodectl ingress add /known known
-		nodectl wait --converged --timeout 1m`)
+	const record = "/var/lib/nodenet/upgrade/baseline.json"
+	u.first.Run(`echo '{"reached":["stale"]}' | install -D -m 600 /dev/stdin ` + record)
 
 	// If no host gets the package, the old daemons run again. Otherwise a host that fails stays stopped.
 	const hook = "/etc/apt/apt.conf.d/99fail"
@@ -39,7 +38,7 @@ func (u upgrader) together() {
 	u.first.Run("rm " + hook)
 	u.second.Run("rm " + hook)
 	u.exits(1, "--yes "+newPackage+all, "server1 +upgraded", "server2 +upgraded", "server3 +failed .*stays stopped")
+	u.Reject(u.first.Run("cat "+record), "stale")
 	u.third.Run("! systemctl is-active nodenet; rm " + hook)
 	u.exits(0, "--yes "+newPackage+all, "server3 +upgraded +"+u.old)
-	u.third.Run("nodectl ingress rm /known; nodectl service rm known")
 }
