@@ -75,10 +75,13 @@ func (a *announcer) noteReturns(was *placement.FloatingIP, now time.Time) {
 	}
 	a.repeat(now, second) // that node still forwards what arrives
 
-	// A preferred node would respond to a probe, and has to learn of the takeover. The ingress has terms for that. If
-	// less preferred nodes are back, this one may have been away itself.
 	own := a.plan.Rank(a.s.plan.Self)
-	if a.plan.Role != state.RoleIngress && !slices.ContainsFunc(a.plan.Order[own+1:], returned) {
+	switch {
+	case slices.ContainsFunc(a.plan.Order[own+1:], returned):
+		// This node may have been away itself, so its last probe may have reached nobody.
+		a.clear = clearance{retry: a.clear.retry}
+	case a.plan.Role != state.RoleIngress:
+		// A preferred node would respond to a probe, and has to learn of the takeover. The ingress has terms for that.
 		a.clear.next = true
 	}
 }
