@@ -61,7 +61,10 @@ func OpenRules() (*Rules, error) {
 		return nil, err
 	}
 	for _, ip := range []string{"ip", "ip6"} { // releases before 0.2.0 left these after a drain
-		_ = c.Apply(nft.Ops{Delete: []nft.TableSpec{{Family: ip, Name: nft.TableName + "-handover"}}}) // mostly absent
+		old := nft.TableSpec{Family: ip, Name: nft.TableName + "-handover"}
+		if exists, _ := c.HasTable(old.Family, old.Name); exists { // a kernel may lack the family
+			_ = c.Apply(nft.Ops{Delete: []nft.TableSpec{old}}) // the next start tries again
+		}
 	}
 	return &Rules{conn: c, time: holdTime}, nil
 }
