@@ -47,3 +47,12 @@ func TestForgetIsAdvisedAfterADay(t *testing.T) {
 		}
 	}
 }
+
+func TestUpgradeIsAdvisedForAnOutdatedNode(t *testing.T) {
+	for version, want := range map[string]string{"0.3.0": "upgrade nodenet", "0.4.0": "check ", "": "check "} {
+		fix := Nodes([]api.Peer{{Name: "a", State: "dead", Version: version}}, "", time.Now()).Line().Fix
+		if !strings.HasPrefix(fix, want) {
+			t.Errorf("version %q: %s", version, fix)
+		}
+	}
+}

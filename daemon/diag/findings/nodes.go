@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/release"
 	"nodenet/internal/health"
 )
 
@@ -26,6 +27,9 @@ func Nodes(nodes []api.Peer, ports string, now time.Time) health.Report {
 		text := p.Name + " is " + p.State
 		switch down := now.Sub(p.Since.Go()); {
 		case p.State == "left" || p.State == "forgotten":
+		case p.State != alive && release.IsOutdated(p.Version):
+			r.Add(peerDown, p.Name, text, "upgrade nodenet there, because a release before "+release.Baseline+
+				" is refused; if it is gone for good, run `nodectl node forget "+p.Name+"`")
 		case p.State == "dead" && p.Since != 0 && down >= 24*time.Hour:
 			r.Add(peerDown, p.Name, fmt.Sprintf("%s for %d h: its routes and addresses stay", text, int(down.Hours())),
 				"bring it back; if it is gone for good, `nodectl node forget "+p.Name+"` takes its addresses over")

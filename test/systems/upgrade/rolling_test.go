@@ -173,6 +173,7 @@ func TestSystemOutdatedNodeReturns(t *testing.T) {
 			c.untilStatus("node3", c.old, `node3 runs a release of nodenet before 0\.4\.0`)
 			c.install(today) // it is also the nodectl of the nodes' scripts
 			c.untilStatus("node1", "nodectl", `node3: refused, because nodenet there is older than 0\.4\.0`)
+			c.untilStatus("node1", "nodectl", `upgrade nodenet there, because a release before 0\.4\.0 is refused`)
 			c.Reject(c.Run("node1", "nodectl peers"), `^node3 .*alive`)
 			c.Reject(c.Run("node3", c.old+" name ls"), "later")
 			if out, err := c.join(c.old, c.unused); err == nil || !strings.Contains(out, "before 0.4.0") {
