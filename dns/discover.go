@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/trust"
+	"nodenet/internal/access"
 )
 
 // discardPort is that of RFC 863.
 const discardPort = 9
 
-func isOnLink(c *trust.Clients, a netip.Addr) bool {
+func isOnLink(c *access.Clients, a netip.Addr) bool {
 	return slices.ContainsFunc(c.Subnets, func(n api.Subnet) bool { return n.Prefix.Contains(a) })
 }
 

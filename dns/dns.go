@@ -40,12 +40,12 @@ import (
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/blocklist"
 	"nodenet/dns/plugin/limit"
+	"nodenet/internal/access"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -76,7 +76,7 @@ type Options struct {
 	// directive. Nil: always.
 	Ready func() bool
 	// Trust has the clients that are answered; see nearby. The server is its only user. Nil: everybody is.
-	Trust *trust.Tracker
+	Trust *access.Tracker
 	// Ingress reports whether this node's ingress has its ports, for the names of private routes. Nil: it has not.
 	Ingress func() bool
 	// ListenPacket and Listen open sockets; network is "udp" or "tcp" and the

@@ -8,8 +8,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -35,8 +35,8 @@ func TestServersOfDocker(t *testing.T) {
 		{Network: spec.Network{Name: "back", Prefix: netip.MustParsePrefix("10.245.0.0/16"), Internal: true}},
 		{Network: spec.Network{Name: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/16")}},
 	}}, endpoints, nil)
-	links := &trust.Tracker{Read: func() ([]trust.Address, error) {
-		return []trust.Address{
+	links := &access.Tracker{Read: func() ([]access.Address, error) {
+		return []access.Address{
 			{Interface: "br-lan", Prefix: netip.MustParsePrefix("192.168.1.11/24")},
 			{Interface: "docker0", Prefix: netip.MustParsePrefix("172.17.0.1/16")},
 			{Interface: "shop0", Prefix: netip.MustParsePrefix("172.18.0.1/16")},

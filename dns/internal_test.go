@@ -8,8 +8,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -41,7 +41,7 @@ func TestInternalNetwork(t *testing.T) {
 		return plugintest.Says("A 192.0.2.1")(r, tcp)
 	})
 	s := running(t, Options{Servers: servers(t, ". {\n cache\n cluster cluster.local\n forward . "+upstream.Addr.String()+"\n}"),
-		Trust: &trust.Tracker{Read: func() ([]trust.Address, error) { return nil, nil }}},
+		Trust: &access.Tracker{Read: func() ([]access.Address, error) { return nil, nil }}},
 		internalView(1, state.Container{Pending: true}))
 	resolves := func(from, name string) bool { return hasAddress(askFrom(t, s, from, name, "A")) }
 	outside := []string{"www.example.org", "www.example.org.default.svc.cluster.local", "mail.default.svc.cluster.local"}

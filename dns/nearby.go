@@ -10,18 +10,18 @@ import (
 	"time"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
-// nearby are the clients that blocks with `cluster`, `forward` or `secondary` answer: see package trust. Anyone else
+// nearby are the clients that blocks with `cluster`, `forward` or `secondary` answer: see package access. Anyone else
 // would learn private names, and could use the server to attack others. An `acl` that allows a client admits it too.
 // Blocks that only have zones of their own answer everybody.
 type nearby struct {
 	// prefixes are answered in the receive loop; nil: everybody is. Internal networks, guests, devices and nodes need the chain.
 	prefixes atomic.Pointer[[]netip.Prefix]
-	clients  atomic.Pointer[trust.Clients]
+	clients  atomic.Pointer[access.Clients]
 
 	mu  sync.Mutex
 	own []netip.Addr // of this server: the host's processes ask from the address that they ask
@@ -47,9 +47,9 @@ func (s *Server) updateNearby(own []netip.Addr) {
 	for _, g := range clients.Guests {
 		chained = append(chained, g.Clients...)
 	}
-	list := trust.Set(clients.Answered(), chained...).Prefixes()
+	list := access.Set(clients.Answered(), chained...).Prefixes()
 	for _, a := range own {
-		list = append(list, trust.Single(a))
+		list = append(list, access.Single(a))
 	}
 	slices.SortStableFunc(list, func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) // the likely ones first
 	n.own = own

@@ -9,7 +9,7 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/internal/trust"
+	"nodenet/internal/access"
 )
 
 // TestNearby: names of the cluster and of other servers are for clients in the cluster and in
@@ -27,11 +27,11 @@ example.org {
 }
 `
 	var joined atomic.Bool
-	subnets := &trust.Tracker{Read: func() ([]trust.Address, error) {
+	subnets := &access.Tracker{Read: func() ([]access.Address, error) {
 		if joined.Load() {
-			return []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("203.0.113.1/24")}}, nil
+			return []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("203.0.113.1/24")}}, nil
 		}
-		return []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}}, nil
+		return []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}}, nil
 	}}
 	v := testView()
 	v.Nodes[1].Advertise = addr("192.0.2.12")
@@ -66,7 +66,7 @@ example.org {
 // TestNearbyPacked: the receive loop leaves clients from elsewhere to the chain, but not the
 // processes of the host, which ask from the server's own address.
 func TestNearbyPacked(t *testing.T) {
-	subnets := &trust.Tracker{Read: func() ([]trust.Address, error) { return nil, nil }}
+	subnets := &access.Tracker{Read: func() ([]access.Address, error) { return nil, nil }}
 	s := running(t, Options{Servers: servers(t, fmt.Sprintf("cluster.local:%d {\n cluster\n}", freePort(t))), Trust: subnets}, testView(), addr("127.0.0.1"))
 	q, err := new(wire.Msg).SetQuestion("web-service.apps.svc.cluster.local.", wire.TypeA).Pack()
 	if err != nil {

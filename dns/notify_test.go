@@ -13,7 +13,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
-	"nodenet/internal/trust"
+	"nodenet/internal/access"
 	"nodenet/test/harness/knot"
 	"nodenet/test/harness/needs"
 )
@@ -125,7 +125,7 @@ func TestSecondaryIsPrivate(t *testing.T) {
 	block := fmt.Sprintf(":%d {\n secondary {\n transfer from 127.0.0.1:%d\n key xfer\n}\n tsig {\n secret xfer %s\n}\n",
 		port, freePort(t), secret)
 	s := running(t, Options{Servers: servers(t, "private.test"+block+"}\npublic.test"+block+"acl {\n allow\n}\n}"),
-		Trust: &trust.Tracker{Read: func() ([]trust.Address, error) { return nil, nil }}}, testView(), addr("127.0.0.1"))
+		Trust: &access.Tracker{Read: func() ([]access.Address, error) { return nil, nil }}}, testView(), addr("127.0.0.1"))
 	tab, stranger := s.live.Load().main, netip.MustParseAddrPort("203.0.113.7:1")
 	for _, tc := range []struct {
 		from, guest string

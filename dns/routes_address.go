@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -75,7 +75,7 @@ func gatewayFor(v *state.View, client netip.Addr) (gateway netip.Addr) {
 
 // lansOf returns the subnet of this node that has an address, and the other trusted ones of its link. IPv4 comes first,
 // because a home's IPv6 prefix changes.
-func lansOf(c *trust.Clients, a netip.Addr) (lans []netip.Prefix) {
+func lansOf(c *access.Clients, a netip.Addr) (lans []netip.Prefix) {
 	var link string
 	for _, s := range c.Subnets {
 		if s.Prefix.Contains(a) {

@@ -12,8 +12,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -62,10 +62,10 @@ func routesServer(t *testing.T, v *state.View) (_ *Server, hasIngress *atomic.Bo
 		"split.example.com. A 192.168.1.99", "www.example.com. A 198.51.100.2", "six.example.com. AAAA 2001:db8::6",
 		"covered.example.com. A 203.0.113.7", "vps.example.com. A 203.0.113.7", "open.example.com. A 203.0.113.7")
 	corp := upstreamWith(t, "wiki.corp.example.com. A 198.51.100.3")
-	host := &trust.Tracker{Read: func() (list []trust.Address, _ error) {
+	host := &access.Tracker{Read: func() (list []access.Address, _ error) {
 		for _, a := range [][2]string{{"eth0", "192.168.1.11/24"}, {"eth0", "fd00:1::11/64"}, {"eth1", "192.168.2.11/24"},
 			{"eth2", "192.168.3.11/24"}, {"eth3", "fd00:3::11/64"}, {"docker0", "172.17.0.1/16"}} {
-			list = append(list, trust.Address{Interface: a[0], Prefix: netip.MustParsePrefix(a[1])})
+			list = append(list, access.Address{Interface: a[0], Prefix: netip.MustParsePrefix(a[1])})
 		}
 		return list, nil
 	}}
@@ -268,7 +268,7 @@ func TestRouteNamesInTrace(t *testing.T) {
 // TestRouteNamesWithoutInternet: a silent upstream does not take them away.
 func TestRouteNamesWithoutInternet(t *testing.T) {
 	silent := newUpstream(t, func(*wire.Msg, bool) bool { return false })
-	host := &trust.Tracker{Read: func() ([]trust.Address, error) { return nil, nil }}
+	host := &access.Tracker{Read: func() ([]access.Address, error) { return nil, nil }}
 	s := running(t, Options{Servers: servers(t, fmt.Sprintf(". {\n forward . %s\n}", silent.Addr)), Trust: host,
 		Ingress: func() bool { return true }}, routesView(func(*state.View) {}))
 	if got := resolved(t, s, container, "photos.example.com A"); got != "10.244.1.1" {

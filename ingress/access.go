@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"nodenet/internal/trust"
+	"nodenet/internal/access"
 	"nodenet/spec"
 )
 
@@ -122,7 +122,7 @@ func (r *route) guardedFrom(o *route) bool { return r.Protected() || r.Private &
 
 // Admitting returns the routes of a plan that accept a client's address.
 func (p *Plan) Admitting(client netip.Addr) (routes []*spec.IngressRoute) {
-	trusted := trust.Set(p.Trusted)
+	trusted := access.Set(p.Trusted)
 	for _, r := range p.Routes {
 		if (&route{IngressRoute: r.IngressRoute, trusted: trusted, devices: p.Devices}).allows(client) {
 			routes = append(routes, r.IngressRoute)

@@ -3,8 +3,8 @@ package ingress
 import (
 	"net/netip"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 )
 
 // grantDevices leaves among the trusted clients only those devices that have the grant `ingress`.
@@ -12,13 +12,13 @@ func (p *Plan) grantDevices(v *state.View) {
 	if p.Devices = v.DeviceRange; !p.Devices.IsValid() {
 		return
 	}
-	p.Trusted = trust.Set(p.Trusted, p.Devices).Prefixes()
+	p.Trusted = access.Set(p.Trusted, p.Devices).Prefixes()
 	for _, d := range v.Devices {
 		if d.Problem == "" && (len(d.Grants.HostPorts) > 0 || v.ReachesIngress(d.Device)) {
 			p.Granted = append(p.Granted, d.Addr)
 		}
 		if d.Problem == "" && d.Grants.Ingress {
-			p.Trusted = append(p.Trusted, trust.Single(d.Addr))
+			p.Trusted = append(p.Trusted, access.Single(d.Addr))
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"nodenet/internal/trust"
+	"nodenet/internal/access"
 )
 
 // granted has the running requests of devices. A WebSocket or a download would otherwise outlast its grant, because
@@ -61,7 +61,7 @@ func (g *granted) recheck(t *table) {
 // check is recheck for one. If the route has ended, its last settings count. The caller holds g.mu.
 func (g *granted) check(use *deviceUse, t *table) {
 	declared := cmp.Or(t.counterpart(use.route), use.route).IngressRoute
-	now := route{IngressRoute: declared, trusted: trust.Set(t.plan.Trusted), devices: use.route.devices}
+	now := route{IngressRoute: declared, trusted: access.Set(t.plan.Trusted), devices: use.route.devices}
 	if slices.Contains(t.plan.Granted, use.device) && now.allows(use.device) {
 		return
 	}

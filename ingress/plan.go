@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/access"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -87,9 +87,9 @@ type Planner struct {
 	// Former returns Plan.Former and Plan.Linger. It may be nil.
 	Former func() ([]*spec.IngressRoute, bool)
 	// Trust returns the trusted clients. Nil: there are none.
-	Trust func(*state.View) *trust.Clients
+	Trust func(*state.View) *access.Clients
 
-	clients  *trust.Clients // of the plan; nil: it has no private route
+	clients  *access.Clients // of the plan; nil: it has no private route
 	last     *state.View
 	plan     *Plan
 	services map[string]bool // that the plan depends on, by key

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -27,8 +27,8 @@ func privateRoutes(t *testing.T, proxies ...netip.Prefix) {
 	v.Networks = []state.NetworkView{{Network: spec.Network{Name: "back", Prefix: netip.MustParsePrefix("10.245.0.0/16"), Internal: true}}}
 	s, srv := front(t, v)
 	s.opt.TrustedProxies = proxies
-	planner := Planner{Trust: func(v *state.View) *trust.Clients {
-		return trust.Derive(v, "self", []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}})
+	planner := Planner{Trust: func(v *state.View) *access.Clients {
+		return access.Derive(v, "self", []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}})
 	}}
 	s.table.Store(tableOf(planner.Plan(v)))
 	for target, want := range map[string][2]int{ // from the LAN; from the internet or an internal network

@@ -11,7 +11,7 @@ import (
 
 	"go4.org/netipx"
 
-	"nodenet/internal/trust"
+	"nodenet/internal/access"
 	"nodenet/spec"
 )
 
@@ -104,7 +104,7 @@ func (r *route) targets() []*route {
 // tableOf orders the routes of a plan.
 func tableOf(p *Plan) *table {
 	t := &table{hosts: map[string][]*route{}, plan: p}
-	trusted := trust.Set(p.Trusted)
+	trusted := access.Set(p.Trusted)
 	for _, planned := range p.Routes {
 		r := newRoute(planned)
 		r.trusted, r.devices = trusted, p.Devices

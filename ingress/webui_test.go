@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -29,8 +29,8 @@ func withWebUI(t *testing.T, routes ...string) *Server {
 		DNSAddrs: []netip.Addr{netip.MustParseAddr("192.168.1.53"), netip.MustParseAddr("192.168.2.53")}}}
 	v.Ingress = append(v.Ingress, &spec.IngressRoute{Host: "nodenet.home.arpa", Path: "/", Service: "web-ui.nodenet",
 		Source: spec.FromWebUI, Private: true})
-	planner := Planner{Trust: func(v *state.View) *trust.Clients {
-		return trust.Derive(v, "self", []trust.Address{{Interface: "eth0", Prefix: lan}})
+	planner := Planner{Trust: func(v *state.View) *access.Clients {
+		return access.Derive(v, "self", []access.Address{{Interface: "eth0", Prefix: lan}})
 	}}
 	s := New(Options{Settings: Settings{HTTP: 80, HTTPS: 443},
 		WebUI: func(w http.ResponseWriter, _ *http.Request, _ netip.Addr) { fmt.Fprint(w, "page") }})

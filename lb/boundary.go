@@ -10,7 +10,7 @@ import (
 )
 
 // A node forwards packets, so any neighbour can use it as a router. The boundary drops those of untrusted clients (see
-// package trust) to workloads and service addresses, and keeps the node from joining its LANs. Node ports, published
+// package access) to workloads and service addresses, and keeps the node from joining its LANs. Node ports, published
 // ports and external addresses are meant for outsiders, and pass: the check comes before their translation.
 // Every packet of a client is checked, so its connections end when its trust does.
 //

@@ -12,10 +12,10 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/rules"
+	"nodenet/internal/access"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb/nft"
 	"nodenet/overlay"
 	"nodenet/overlay/link"
@@ -41,7 +41,7 @@ type syncer struct {
 	plan      overlay.Plan      // the newest
 	named     []string          // see lookAtNamedLinks
 	planner   overlay.Planner
-	trusted   *trust.Tracker
+	trusted   *access.Tracker
 	router    [len(nft.Versions)]bool // see rules.Host
 	// behind is closed by the first sync with a peer, and nil once the components have that state.
 	behind  <-chan struct{}

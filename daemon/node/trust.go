@@ -12,19 +12,19 @@ import (
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/diag/exposure"
 	"nodenet/ingress"
+	"nodenet/internal/access"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb/nft"
 	"nodenet/overlay"
 )
 
-func (n *Node) newTracker() *trust.Tracker {
-	return &trust.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed}
+func (n *Node) newTracker() *access.Tracker {
+	return &access.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed}
 }
 
 // clientsNow returns the trusted clients for a command.
-func (n *Node) clientsNow(v *state.View) *trust.Clients { return n.newTracker().For(v) }
+func (n *Node) clientsNow(v *state.View) *access.Clients { return n.newTracker().For(v) }
 
 // observeClients reads what the boundary depends on besides the view.
 func (s *syncer) observeClients() {

@@ -67,7 +67,7 @@ func (r *TrustRule) Validate() error {
 	return nil
 }
 
-// Trust is the cluster's mode with its rules. Package trust derives a node's trusted clients from it.
+// Trust is the cluster's mode with its rules. Package access derives a node's trusted clients from it.
 type Trust struct {
 	Closed bool
 	Chosen bool        // there is a TrustMode

@@ -8,8 +8,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/controller/boundary"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -43,8 +43,8 @@ func (c *cluster) keepPins() {
 }
 
 func (c *cluster) boundary() *boundary.Boundary {
-	return &boundary.Boundary{Env: c.Env.Env, Clients: func(v *state.View) *trust.Clients {
-		return trust.Derive(v, c.Config.Node.Name, []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("10.19.0.5/16")}})
+	return &boundary.Boundary{Env: c.Env.Env, Clients: func(v *state.View) *access.Clients {
+		return access.Derive(v, c.Config.Node.Name, []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("10.19.0.5/16")}})
 	}}
 }
 

@@ -7,17 +7,17 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/access"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec/word"
 )
 
 // Boundary carries out the commands of `nodectl trust`.
 type Boundary struct {
 	controller.Env
-	Clients func(*state.View) *trust.Clients
+	Clients func(*state.View) *access.Clients
 }
 
 // Initial returns the record that a new cluster begins with.
@@ -67,7 +67,7 @@ func (c *Boundary) Add(ctx context.Context, q api.TrustRule) (*api.Trust, error)
 		if r.Node != "" && v.NodeCalled(r.Node) == nil {
 			return nil, api.Errorf(api.CodeNotFound, "no node %s: `nodectl status --all` lists them", r.Node)
 		}
-		if r.Deny && trust.OfCluster(v, r.Prefix) {
+		if r.Deny && access.OfCluster(v, r.Prefix) {
 			return nil, api.Invalid("%s belongs to the cluster, which is always trusted: limit workloads and devices "+
 				"with `nodectl policy add`", r.Prefix)
 		}

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -122,7 +122,7 @@ func withGrants(v *state.View, d *state.Device, allowed []netip.Prefix) []netip.
 		more = append(more, lan.Prefix)
 	}
 	for _, p := range more {
-		if p.Addr().Is4() && !trust.Set(allowed).ContainsPrefix(p) {
+		if p.Addr().Is4() && !access.Set(allowed).ContainsPrefix(p) {
 			allowed = append(allowed, p)
 		}
 	}

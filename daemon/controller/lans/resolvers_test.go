@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"nodenet/config"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/test/harness/fake"
 )
 
@@ -79,14 +79,14 @@ func TestWhoIsAGuest(t *testing.T) {
 		env := fake.New(t)
 		declare(t, env, c.lines)
 		v := *env.View()
-		var addrs []trust.Address
+		var addrs []access.Address
 		if c.own != "" {
-			addrs = append(addrs, trust.Address{Interface: "nn-lan", Prefix: netip.MustParsePrefix(c.own)})
+			addrs = append(addrs, access.Address{Interface: "nn-lan", Prefix: netip.MustParsePrefix(c.own)})
 		}
 		if c.rule != "" {
 			v.Trust.Rules = []state.TrustRule{{Prefix: netip.MustParsePrefix(c.rule[1:]), Deny: c.rule[0] == '-'}}
 		}
-		clients, a, got := trust.Derive(&v, "node1", addrs), netip.MustParseAddr("10.2.0.8"), ""
+		clients, a, got := access.Derive(&v, "node1", addrs), netip.MustParseAddr("10.2.0.8"), ""
 		if clients.GuestOf(a) == "lan" {
 			got += " guest"
 		}

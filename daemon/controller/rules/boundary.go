@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb"
 	"nodenet/lb/nft"
 	"nodenet/spec"
@@ -18,7 +18,7 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 		return lb.Boundary{}
 	}
 	b := lb.Boundary{Trusted: c.Forwarded, AtEdges: c.AtEdges, Underlay: h.Local.UnderlayDev,
-		LANs: slices.Clone(trust.Private), Guests: guestLANs(v, h)}
+		LANs: slices.Clone(access.Private), Guests: guestLANs(v, h)}
 	for i := range v.Networks {
 		n := &v.Networks[i]
 		if n.Overlay == spec.OverlayRoutes || n.Overlay == spec.OverlayAuto || n.Phase == state.PhaseCarry {
@@ -30,7 +30,7 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 		}
 	}
 	for _, a := range c.Own {
-		b.Host = append(b.Host, trust.Single(a))
+		b.Host = append(b.Host, access.Single(a))
 	}
 	nics := nicsOf(v, h)
 	for _, s := range c.Subnets {
@@ -69,7 +69,7 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 }
 
 // lanAddrs returns lb.Boundary.Remote and OffEdges. b has its edges and inner subnets.
-func lanAddrs(v *state.View, c *trust.Clients, b *lb.Boundary) (remote, offEdges []netip.Prefix) {
+func lanAddrs(v *state.View, c *access.Clients, b *lb.Boundary) (remote, offEdges []netip.Prefix) {
 	self, spans := v.NodeByID(v.Self), v.SpansSites()
 	if self == nil || c.Forwarded == nil || !spans && len(c.Edges) == 0 {
 		return nil, b.Inner // untrusted clients arrive only by the routes of the site's own routers
@@ -82,7 +82,7 @@ func lanAddrs(v *state.View, c *trust.Clients, b *lb.Boundary) (remote, offEdges
 	}
 	remote = c.RemoteLANs()
 	if attracted != nil {
-		remote = trust.Set(remote, attracted...).Prefixes()
+		remote = access.Set(remote, attracted...).Prefixes()
 	}
 	// A private address on no LAN is one that a site's router sends to its nodes. A provider's router does not.
 	exposed := false
@@ -96,7 +96,7 @@ func lanAddrs(v *state.View, c *trust.Clients, b *lb.Boundary) (remote, offEdges
 	if !spans || !exposed {
 		return remote, b.Inner
 	}
-	return remote, slices.Concat(b.Inner, trust.Set(trust.OfSites, here...).Prefixes())
+	return remote, slices.Concat(b.Inner, access.Set(access.OfSites, here...).Prefixes())
 }
 
 func guestLANs(v *state.View, h *Host) (out lb.GuestLANs) {
@@ -111,7 +111,7 @@ func guestLANs(v *state.View, h *Host) (out lb.GuestLANs) {
 	}
 	for _, a := range floating {
 		if !slices.Contains(h.Addrs, a) { // a mistake must not close an address of the host
-			out.DNS = append(out.DNS, trust.Single(a))
+			out.DNS = append(out.DNS, access.Single(a))
 		}
 	}
 	return out

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb"
 	"nodenet/lb/nft"
 	"nodenet/overlay"
@@ -35,7 +35,7 @@ func siteNode(name string, nat bool, addrs string) state.NodeView {
 }
 
 // siteRules returns the rules and clients of the first node. A service has port 80 on some external addresses.
-func siteRules(nodes []state.NodeView, deny, external string) (nft.Ruleset, *trust.Clients) {
+func siteRules(nodes []state.NodeView, deny, external string) (nft.Ruleset, *access.Clients) {
 	self := &nodes[0]
 	self.Self = true
 	web := &state.ServiceView{Service: spec.Service{Name: "web", Namespace: "default",
@@ -58,13 +58,13 @@ func siteRules(nodes []state.NodeView, deny, external string) (nft.Ruleset, *tru
 		eth0.Addrs = append(eth0.Addrs, l.Addr)
 	}
 	for _, a := range self.Addrs {
-		eth0.Addrs = append(eth0.Addrs, trust.Single(a))
+		eth0.Addrs = append(eth0.Addrs, access.Single(a))
 	}
-	var addrs []trust.Address
+	var addrs []access.Address
 	for _, p := range eth0.Addrs {
-		addrs = append(addrs, trust.Address{Interface: "eth0", Prefix: p})
+		addrs = append(addrs, access.Address{Interface: "eth0", Prefix: p})
 	}
-	h := Host{Plan: new(overlay.Plan), Clients: trust.Derive(v, self.Name, addrs)}
+	h := Host{Plan: new(overlay.Plan), Clients: access.Derive(v, self.Name, addrs)}
 	h.Local.UnderlayDev = "eth0"
 	h.Local.Devices = map[string]host.Device{"eth0": eth0}
 	return lb.Derive(v, lb.Local{Self: self.ID, NodeAddrs: self.HostAddrs(), Links: []string{"nv-pods"}, DeviceLink: "nw-cluster",
@@ -131,7 +131,7 @@ func TestSingleAddresses(t *testing.T) {
 	} {
 		first, second := netip.MustParsePrefix("203.0.113.7/32"), netip.MustParsePrefix(tt.addr)
 		h := Host{Plan: new(overlay.Plan),
-			Clients: trust.Derive(v, "self", []trust.Address{{Interface: "eth0", Prefix: first}, {Interface: "eth1", Prefix: second}})}
+			Clients: access.Derive(v, "self", []access.Address{{Interface: "eth0", Prefix: first}, {Interface: "eth1", Prefix: second}})}
 		h.Local.Reachable = []netip.Addr{first.Addr()}
 		h.Local.Devices = map[string]host.Device{"eth0": {MAC: "02:00:00:00:00:01", Addrs: []netip.Prefix{first}},
 			"eth1": {MAC: "02:00:00:00:00:02", Addrs: []netip.Prefix{second}, Physical: tt.physical}}

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb"
 	"nodenet/lb/nft"
 	"nodenet/overlay"
@@ -23,7 +23,7 @@ type Host struct {
 	Overlaps []overlay.Overlap // of the host's routes with our ranges
 	Guests   []overlay.Guest
 	Reserved []spec.Reservation
-	Clients  *trust.Clients
+	Clients  *access.Clients
 	// Router is set for an IP version that the host would forward without nodenet.
 	Router            [len(nft.Versions)]bool
 	Stale, Unrecorded bool // see lb.Local

@@ -15,8 +15,8 @@ import (
 	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/ingress"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb/nft"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
@@ -29,7 +29,7 @@ type Node struct {
 	Host     overlay.Local
 	Config   *config.Node
 	Rules    nft.Ruleset // as in the kernel
-	Clients  *trust.Clients
+	Clients  *access.Clients
 	Sockets  sockets.Host
 	DNS      DNS
 	Ingress  *ingress.Plan

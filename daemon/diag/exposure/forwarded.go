@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -25,7 +25,7 @@ func (w *walk) translated(kind, name string, addrs []netip.Addr, p spec.PolicyPo
 				break
 			}
 			if arrives {
-				w.add(api.ExposureTarget{Kind: kind, Name: name, To: trust.Single(a), Ports: ports(p.First, p.Last, p.Protocol)})
+				w.add(api.ExposureTarget{Kind: kind, Name: name, To: access.Single(a), Ports: ports(p.First, p.Last, p.Protocol)})
 				return
 			}
 		}
@@ -79,7 +79,7 @@ func (w *walk) workloads() {
 			continue
 		}
 		for _, a := range e.Addrs {
-			t := api.ExposureTarget{Kind: "workload", Name: e.Title(), To: trust.Single(a)}
+			t := api.ExposureTarget{Kind: "workload", Name: e.Title(), To: access.Single(a)}
 			if _, all := w.trace(a, anyProtocol, 0, 0); all || nw.OnLAN() && w.Prefix.Contains(a) {
 				w.add(t)
 				continue

@@ -10,8 +10,8 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -80,7 +80,7 @@ func (w *walk) sockets(listeners []listener) {
 func (w *walk) server(l *listener, at netip.Addr, self *state.NodeView) {
 	port := l.At.Port()
 	add := func(kind, name, note string) {
-		w.add(api.ExposureTarget{Kind: kind, Name: name, To: trust.Single(at), Ports: ports(port, 0, l.Proto), Note: note})
+		w.add(api.ExposureTarget{Kind: kind, Name: name, To: access.Single(at), Ports: ports(port, 0, l.Proto), Note: note})
 	}
 	zones, isDNS := w.DNS.Zones(w.client, l.At)
 	switch web, relayed := w.Config.Ingress, w.relayedBy(l); {

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 	"nodenet/spec"
@@ -77,7 +77,7 @@ func (n *Node) sources() (list []source) {
 	for _, d := range n.View.Devices {
 		// Tunnels and WireGuard are alike to the rules for devices.
 		list = append(list, source{client: d.Addr, in: link.WireGuardName, remote: d.Node != n.View.Self,
-			ExposureSource: api.ExposureSource{Kind: fromDevice, Name: d.Name, Prefix: trust.Single(d.Addr), Trusted: true}})
+			ExposureSource: api.ExposureSource{Kind: fromDevice, Name: d.Name, Prefix: access.Single(d.Addr), Trusted: true}})
 	}
 	return list
 }
@@ -146,7 +146,7 @@ func (n *Node) namedPrefixes() []netip.Prefix {
 	for i := range all {
 		all[i] = all[i].Masked()
 	}
-	all = slices.DeleteFunc(all, func(p netip.Prefix) bool { return !p.IsValid() || trust.OfCluster(v, p) })
+	all = slices.DeleteFunc(all, func(p netip.Prefix) bool { return !p.IsValid() || access.OfCluster(v, p) })
 	slices.SortFunc(all, func(a, b netip.Prefix) int { return cmp.Or(a.Bits()-b.Bits(), a.Compare(b)) })
 	return slices.Compact(all)
 }
@@ -169,7 +169,7 @@ func (n *Node) sample(p netip.Prefix, sources []source) netip.Addr {
 			p = internet.public
 		}
 	}
-	for _, r := range trust.Set([]netip.Prefix{p}, holes...).Ranges() {
+	for _, r := range access.Set([]netip.Prefix{p}, holes...).Ranges() {
 		for a := r.From(); r.Contains(a); a = a.Next() {
 			if !n.Clients.IsNode(a) && !slices.Contains(n.Clients.Own, a) {
 				return a
@@ -196,7 +196,7 @@ func (n *Node) selected(list []source, text string) []source {
 	if a.IsLinkLocalUnicast() { // it may be on any link
 		return slices.DeleteFunc(n.onEachLink(a.WithZone("")), func(s source) bool { return a.Zone() != "" && s.in != a.Zone() })
 	}
-	member := n.Clients.IsNode(a) || trust.OfCluster(n.View, trust.Single(a))
+	member := n.Clients.IsNode(a) || access.OfCluster(n.View, access.Single(a))
 	list = slices.DeleteFunc(list, func(s source) bool { return !s.Prefix.Contains(a.Unmap()) || member && s.Kind != fromDevice })
 	bits := 0
 	for _, s := range list {
@@ -215,7 +215,7 @@ func (n *Node) selected(list []source, text string) []source {
 // single returns the source for one client.
 func (n *Node) single(kind string, a netip.Addr, in string) source {
 	return source{client: a, in: in,
-		ExposureSource: api.ExposureSource{Kind: kind, Name: in, Prefix: trust.Single(a), Trusted: n.Clients.Contains(a)}}
+		ExposureSource: api.ExposureSource{Kind: kind, Name: in, Prefix: access.Single(a), Trusted: n.Clients.Contains(a)}}
 }
 
 // onEachLink returns a source for a client on each interface that leads to other machines.

@@ -20,7 +20,7 @@ var floors = [][]string{
 	{"spec", "internal/base", "config/usertext"},
 	{"api", "config", "internal/state"},
 	{"internal/health", "internal/placement", "internal/importer"},
-	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
+	{"internal/base/reconcile", "internal/redact", "internal/access"}, // they know types of api
 	{"internal/controller"},
 	{"internal/paths"},
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/lab"},

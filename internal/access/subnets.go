@@ -1,4 +1,4 @@
-package trust
+package access
 
 import (
 	"net/netip"

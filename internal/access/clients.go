@@ -1,11 +1,11 @@
-// Package trust defines the clients that a node trusts. Forwarding, DNS and private ingress routes all use it.
+// Package access defines the clients that a node trusts. Forwarding, DNS and private ingress routes all use it.
 //
 // Later lines override earlier ones:
 //
 //  1. the node's private subnets, the global IPv6 prefixes beside them, and the LANs that are networks of the cluster
 //  2. the operator's rules and the LANs with `guest`, from the shortest prefix to the longest
 //  3. the cluster: its routed networks, nodes and devices. Packet rules confine devices to their grants.
-package trust
+package access
 
 import (
 	"cmp"
