@@ -34,7 +34,7 @@ func GiveWay(dir string, c *identity.Cluster, log *slog.Logger) error {
 		return err
 	}
 	byItself := []state.Kind{state.KindRing, state.KindVIP, state.KindHorizon, state.KindTrustMode,
-		state.KindPublishMode}
+		state.KindTrustDefaults, state.KindPublishMode}
 	for _, r := range records {
 		if !r.Deleted && r.ID.Owner != id.ID && !slices.Contains(byItself, r.ID.Kind) {
 			return inUse

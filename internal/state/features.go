@@ -35,7 +35,9 @@ func NewRule(name, effect string) Feature { return Feature{Name: name, Setting: 
 
 // features returns what was added since the baseline. A new field that older nodes must not ignore is a row here. So is
 // a new value of an old field. If Nodefiles or labels can declare the kind, it needs a closed form too: see closedForm.
-func features() []Feature { return nil }
+func features() []Feature {
+	return []Feature{NewRule(FeatureClosedByDefault, "narrower trust and automatic encryption")}
+}
 
 // Features returns the names of this node's features.
 func (s *Store) Features() []string { return featureNames(s.features) }

@@ -88,6 +88,7 @@ func init() { // the functions of the table use the table
 		KindDeviceRange:    {cluster, func() value { return new(DeviceRange) }, deviceChanged},
 		KindPublishMode:    {cluster, func() value { return new(PublishMode) }, publishModeChanged},
 		KindTrustMode:      {cluster, func() value { return new(TrustMode) }, trustChanged},
+		KindTrustDefaults:  {cluster, func() value { return new(TrustDefaults) }, trustChanged},
 		KindTrustRule:      {cluster, func() value { return new(TrustRule) }, trustChanged},
 		KindPin:            {cluster, func() value { return new(Pin) }, pinChanged},
 		KindDNSUpstream:    {cluster, func() value { return new(spec.DNSUpstream) }, dnsChanged},

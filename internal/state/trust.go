@@ -16,13 +16,34 @@ const (
 	KindTrustMode Kind = "trust-mode"
 	// KindTrustRule: class Cluster, key TrustRule.Key, value TrustRule.
 	KindTrustRule Kind = "trust-rule"
+	// KindTrustDefaults: class Cluster, key "cluster", value TrustDefaults. It is never deleted.
+	KindTrustDefaults Kind = "trust-defaults"
 )
+
+// FeatureClosedByDefault is that of the nodes that grant routed access only by name, and encrypt public paths.
+const FeatureClosedByDefault = "closed-by-default"
+
+// TrustDefaultsID is the ID of the cluster's one record of that kind.
+var TrustDefaultsID = ID{Class: Cluster, Kind: KindTrustDefaults, Key: "cluster"}
+
+// TrustDefaults records that all members have had FeatureClosedByDefault. An older node that joins later therefore opens
+// nothing on the others.
+type TrustDefaults struct {
+	// KeepEstablished is Trust.KeepEstablished.
+	KeepEstablished bool `json:"keepEstablished,omitempty" cbor:"1,keyasint,omitempty"`
+}
+
+// Key returns the record key.
+func (*TrustDefaults) Key() string { return TrustDefaultsID.Key }
+
+// Validate implements value.
+func (*TrustDefaults) Validate() error { return nil }
 
 // TrustModeID is the ID of the cluster's one record of that kind.
 var TrustModeID = ID{Class: Cluster, Kind: KindTrustMode, Key: "cluster"}
 
-// TrustMode says whether the cluster is closed to untrusted clients. A cluster that an earlier release created has no
-// such record, and is open.
+// TrustMode says whether the cluster is closed to untrusted clients. A cluster from before 0.2.0 may have no such
+// record. It is open until its last node has FeatureClosedByDefault.
 type TrustMode struct {
 	Closed bool `json:"closed" cbor:"1,keyasint,omitempty"`
 	// Initial is set until an operator chooses a mode. A node of the baseline reads it.
@@ -70,15 +91,27 @@ func (r *TrustRule) Validate() error {
 // Trust is the cluster's mode with its rules. Package access derives a node's trusted clients from it.
 type Trust struct {
 	Closed bool
-	Chosen bool        // there is a TrustMode
-	Rules  []TrustRule // sorted by key
+	Chosen bool // there is a TrustMode
+	// Mixed is set until the last node of the baseline is upgraded. The wider defaults of that release apply meanwhile.
+	Mixed bool
+	// KeepEstablished lets the connections go on that those defaults have admitted, until an operator withdraws trust.
+	KeepEstablished bool
+	Rules           []TrustRule // sorted by key
 	// Pins are the nodes of the rules that have a pin, by TrustRule.Key.
 	Pins map[string]NodeID
 }
 
 // Equal reports whether both are the same.
 func (t *Trust) Equal(o *Trust) bool {
-	return t.Closed == o.Closed && t.Chosen == o.Chosen && slices.Equal(t.Rules, o.Rules) && maps.Equal(t.Pins, o.Pins)
+	return t.Closed == o.Closed && t.Chosen == o.Chosen && t.Mixed == o.Mixed && t.KeepEstablished == o.KeepEstablished &&
+		slices.Equal(t.Rules, o.Rules) && maps.Equal(t.Pins, o.Pins)
+}
+
+// BeforeUpgrade returns the trust that applied while the cluster was mixed.
+func (t Trust) BeforeUpgrade() Trust {
+	t.Mixed = true
+	t.Closed = t.Closed && t.Chosen
+	return t
 }
 
 // Applies reports whether a rule is for the node with an ID and one of some names. A rule that denies also applies to
@@ -98,13 +131,24 @@ func (sn *Snapshot) trustMode() Trust {
 	r := sn.tables.get(TrustModeID)
 	m, valid := valueOf[TrustMode](r)
 	chosen := r != nil && !r.Deleted
-	return Trust{Chosen: chosen, Closed: chosen && (!valid || m.Closed)}
+	t := Trust{Chosen: chosen, Closed: !chosen || !valid || m.Closed}
+	if sn.Has(TrustDefaultsID) {
+		defaults, valid := Lookup[TrustDefaults](sn, TrustDefaultsID)
+		t.KeepEstablished = valid && defaults.KeepEstablished
+		return t
+	}
+	if len(sn.Lacking(FeatureClosedByDefault)) > 0 {
+		return t.BeforeUpgrade()
+	}
+	t.KeepEstablished = true
+	return t
 }
 
 func trustChanged(d *derivation, _ edit) { d.dirty.trust = true }
 
 func (d *derivation) trustStep() {
-	if !d.dirty.trust {
+	awaitsMembers := (d.changed.Nodes || d.old.Rev == 0) && !d.sn.Has(TrustDefaultsID)
+	if !d.dirty.trust && !awaitsMembers {
 		return
 	}
 	d.Trust = d.sn.trustMode()
