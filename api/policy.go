@@ -29,10 +29,12 @@ type PolicyResult struct {
 	To       netip.AddrPort `json:"to"`
 	Allowed  bool           `json:"allowed"`            // by the records
 	Networks string         `json:"networks,omitempty"` // reason why the isolation of networks denies it
-	Egress   PolicySide     `json:"egress"`             // of the client
-	Ingress  PolicySide     `json:"ingress"`            // of the backend
-	Kernel   []PolicyKernel `json:"kernel"`             // of the nodes of both ends
-	Differs  bool           `json:"differs"`            // a kernel differs from the records
+	// Trust is the reason why it is denied to this client, if no published port or service leads to the target either.
+	Trust   string         `json:"trust,omitempty"`
+	Egress  PolicySide     `json:"egress"`  // of the client
+	Ingress PolicySide     `json:"ingress"` // of the backend
+	Kernel  []PolicyKernel `json:"kernel"`  // of the nodes of both ends
+	Differs bool           `json:"differs"` // a kernel differs from the records
 }
 
 // PolicySide is the result of the policies at one end of a connection.
@@ -53,5 +55,6 @@ type PolicyKernel struct {
 	Lookups []string `json:"lookups,omitempty"`
 	Error   string   `json:"error,omitempty"` // it was not reachable
 	// Untrusted means that the node drops this client unless it uses a published port, node port or external address.
-	Untrusted bool `json:"untrusted,omitempty"`
+	Untrusted bool   `json:"untrusted,omitempty"`
+	Reason    string `json:"reason,omitempty"` // for Untrusted
 }

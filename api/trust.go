@@ -38,8 +38,11 @@ type Trust struct {
 type Subnet struct {
 	Interface string       `json:"interface"`
 	Prefix    netip.Prefix `json:"prefix"`
-	Trusted   bool         `json:"trusted"` // a rule for a longer prefix can make an exception
-	Why       string       `json:"why"`
+	// Trusted clients get cluster names and private routes, and Routed ones all workloads and VIPs. A rule for a longer
+	// prefix can make an exception.
+	Trusted bool   `json:"trusted"`
+	Routed  bool   `json:"routed"`
+	Why     string `json:"why"`
 }
 
 // The values of IngressRoute.Access.

@@ -9,6 +9,7 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/blocklist"
+	"nodenet/internal/access"
 )
 
 // Blocklists returns the node's copies of the cluster's lists.
@@ -29,7 +30,7 @@ func (s *Server) isInside(a netip.Addr) bool {
 	if c == nil {
 		return s.opt.Trust != nil // not known yet
 	}
-	return c.Contains(a) || isOnLink(c, a)
+	return c.Allows(a, access.Recursion) || isOnLink(c, a)
 }
 
 // lookupHost resolves a name for the node itself. It returns nothing after an error.

@@ -47,7 +47,7 @@ func (s *Server) updateNearby(own []netip.Addr) {
 	for _, g := range clients.Guests {
 		chained = append(chained, g.Clients...)
 	}
-	list := access.Set(clients.Answered(), chained...).Prefixes()
+	list := access.Set(clients.Allowed(access.ClusterNames).Prefixes(), chained...).Prefixes()
 	for _, a := range own {
 		list = append(list, access.Single(a))
 	}
@@ -62,7 +62,7 @@ func isNear(prefixes *[]netip.Prefix, a netip.Addr) bool {
 	return prefixes == nil || spec.Within(a, *prefixes)
 }
 
-// admits reports whether a block answers the client of a query. It sets Query.Confined and Query.Guest.
+// admits reports whether a block answers the client of a query. It sets Query.Confined, Guest and NoCluster.
 func (s *Server) admits(b *block, q *plugin.Query) bool {
 	a := q.Client.Addr().Unmap().WithZone("")
 	if isNear(s.nearby.prefixes.Load(), a) || a == q.Local.Addr() || s.isDevice(a) {
@@ -76,7 +76,7 @@ func (s *Server) admits(b *block, q *plugin.Query) bool {
 	}
 	clients := s.nearby.clients.Load()
 	if network := clients.GuestOf(a); network != "" {
-		if !clients.Contains(a) || !s.clients.Load().attached(a) {
+		if !clients.Allows(a, access.ClusterNames) || !s.clients.Load().attached(a) {
 			q.Guest = network
 		}
 		return true
@@ -87,7 +87,9 @@ func (s *Server) admits(b *block, q *plugin.Query) bool {
 	if s.opt.Trust.OnNewSubnet(a) {
 		s.updateNearby(nil)
 	}
-	return isNear(s.nearby.prefixes.Load(), a) || s.nearby.clients.Load().IsNode(a)
+	clients = s.nearby.clients.Load()
+	q.NoCluster = !clients.Allows(a, access.ClusterNames)
+	return clients.Allows(a, access.Recursion)
 }
 
 // attached reports whether an address is that of a workload, and not of a machine that only has a lease.

@@ -8,7 +8,6 @@ import (
 	"nodenet/dns/plugin"
 	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
 // ingressFor returns the address at which the client of a query reaches an ingress, the client's address as that
@@ -29,7 +28,7 @@ func (s *Server) ingressFor(v *state.View, q *plugin.Query, webUI bool) (at, cli
 	if ofHost { // its connections come from the address that they go to
 		client = self.Advertise
 	}
-	if !clients.Contains(client) || spec.Within(client, clients.Internal) || v.DeviceRange.Contains(client) {
+	if !clients.Allows(client, access.PrivateRoutes) || v.DeviceRange.Contains(client) {
 		return at, client, false
 	}
 	lans := lansOf(clients, client)

@@ -90,7 +90,8 @@ func (t *table) lookup(ctx context.Context, q *plugin.Query, name string, qtype 
 	sub := &plugin.Query{
 		Msg: m, Name: plugin.Canonical(name), Type: qtype, Class: wire.ClassINET,
 		Client: q.Client, Local: q.Local, Proto: q.Proto, TCP: q.TCP, DO: q.DO,
-		Depth: q.Depth + 1, Ask: q.Ask, Trace: q.Trace, Confined: q.Confined, Guest: q.Guest, Resolver: q.Resolver,
+		Depth: q.Depth + 1, Ask: q.Ask, Trace: q.Trace, Confined: q.Confined, Guest: q.Guest, NoCluster: q.NoCluster,
+		Resolver: q.Resolver,
 	}
 	b := t.of(sub)
 	if b == nil {

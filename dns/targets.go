@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"strconv"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
 // targetGroup is an element of Prometheus's HTTP service discovery.
@@ -40,7 +40,7 @@ func (s *Server) trusts(r *http.Request) bool {
 		return false
 	}
 	a, clients := from.Addr().Unmap().WithZone(""), s.nearby.clients.Load()
-	return a.IsLoopback() || clients != nil && clients.Contains(a) && !spec.Within(a, clients.Internal)
+	return a.IsLoopback() || clients != nil && clients.Allows(a, access.PrivateRoutes)
 }
 
 // targets includes dead nodes: a target that disappears raises no alert.

@@ -111,7 +111,7 @@ func (p *Planner) Plan(v *state.View) *Plan {
 		p.clients = nil
 		if p.Trust != nil && slices.ContainsFunc(v.Ingress, v.Trust.Private) {
 			p.clients = p.Trust(v)
-			p.plan.Trusted = p.clients.Prefixes()
+			p.plan.Trusted = append(p.clients.Allowed(access.PrivateRoutes).Prefixes(), p.clients.Nodes()...)
 		}
 		p.plan.grantDevices(v)
 		p.plan.WebUIAddrs = WebUIAddrs(v)

@@ -28,7 +28,8 @@ func privateRoutes(t *testing.T, proxies ...netip.Prefix) {
 	s, srv := front(t, v)
 	s.opt.TrustedProxies = proxies
 	planner := Planner{Trust: func(v *state.View) *access.Clients {
-		return access.Derive(v, "self", []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}})
+		return access.Derive(v, access.Host{Node: "self",
+			Addrs: []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}}})
 	}}
 	s.table.Store(tableOf(planner.Plan(v)))
 	for target, want := range map[string][2]int{ // from the LAN; from the internet or an internal network

@@ -30,7 +30,8 @@ func withWebUI(t *testing.T, routes ...string) *Server {
 	v.Ingress = append(v.Ingress, &spec.IngressRoute{Host: "nodenet.home.arpa", Path: "/", Service: "web-ui.nodenet",
 		Source: spec.FromWebUI, Private: true})
 	planner := Planner{Trust: func(v *state.View) *access.Clients {
-		return access.Derive(v, "self", []access.Address{{Interface: "eth0", Prefix: lan}})
+		return access.Derive(v, access.Host{Node: "self",
+			Addrs: []access.Address{{Interface: "eth0", Prefix: lan}}})
 	}}
 	s := New(Options{Settings: Settings{HTTP: 80, HTTPS: 443},
 		WebUI: func(w http.ResponseWriter, _ *http.Request, _ netip.Addr) { fmt.Fprint(w, "page") }})

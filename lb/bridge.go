@@ -31,7 +31,7 @@ func (t *Table) bridgeTable() nft.TableSpec {
 		rules := slices.Concat(lift[v], t.askRules(v), []nft.Rule{answerRule(v)}, t.shadowRules(v), policeRules(v))
 		if v == nft.V4 && len(t.here) > 0 {
 			// A workload on a LAN sends these packets to the LAN's router, which has no route for them.
-			sets = append(sets, intervals(nft.V4, "here", t.here))
+			sets = append(sets, nft.Intervals(nft.V4, "here", t.here))
 			rules = append(rules, nft.Rule{nft.In("here", nft.V4.Daddr()), nft.MatchReceiver{},
 				nft.Lift{Fields: []nft.Field{nft.V4.Saddr()}, Map: "lans"}})
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/test/repo/budget"
@@ -25,8 +26,9 @@ func plainNode(services ...*state.ServiceView) (own, copies nft.Ruleset) {
 		NodeAddrs: []netip.Addr{addr("192.0.2.11")}, ClusterPrefixes: []netip.Prefix{pods, pfx("10.96.0.0/12")},
 		Bridges: []BridgeInfo{{Network: "pods", Name: "nn-pods", Prefix: pods, Own: []netip.Prefix{pfx("10.244.0.0/24")},
 			Masquerade: true}},
-		Links:    []string{"nv-pods"},
-		Boundary: Boundary{Trusted: []netip.Prefix{pods, lan}, Routes: []nft.Route{{Device: "nv-pods", Prefix: pods}}},
+		Links: []string{"nv-pods"},
+		Boundary: filter.Boundary{Tunnels: []filter.Tunnel{{Port: 4789, VNI: 1}},
+			Trusted: []netip.Prefix{pods, lan}, Routes: []nft.Route{{Device: "nv-pods", Prefix: pods}}},
 	})
 	h := hold{tunnels: []netip.AddrPort{ap("192.0.2.11:4789")}}
 	copies = table.full()

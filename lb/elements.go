@@ -53,7 +53,7 @@ const (
 	setEntries  // MAC of another node → mark of the connections that it sends on
 	setNodeMACs // see boundary.go
 	setBlocks   // of all nodes; see unassigned.go
-	setOnLAN    // addresses of attached workloads on LANs; see guestlan.go
+	setOnLAN    // addresses of attached workloads on LANs; see package filter
 
 	// See device.go.
 	setDevices     // their addresses

@@ -2,6 +2,7 @@ package lb
 
 import (
 	"nodenet/internal/state"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
@@ -27,7 +28,7 @@ func fence(more []nft.Rule) []nft.Chain {
 	const refused = "fenced"
 	input := append([]nft.Rule{{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept}}, more...)
 	for _, v := range nft.Versions { // nearly all others bring packets of tunnels
-		input = append(input, nft.Rule{nft.In(v.Name("nodes"), v.Saddr()), nft.NotIn("links", nft.Iif), nft.Accept})
+		input = append(input, nft.Rule{nft.In(v.Name("nodes"), v.Saddr()), nft.NotIn(filter.InnerLinks, nft.Iif), nft.Accept})
 	}
 	sources := []nft.Rule{{nft.In("links", nft.Iif), nft.GoTo(refused)}}
 	unreachable := []nft.Rule{{nft.Count{}}, {fullTCP, reset}, {nft.Reject{AnyVersion: true}}}
@@ -39,7 +40,8 @@ func fence(more []nft.Rule) []nft.Chain {
 	}
 	return []nft.Chain{
 		{Name: "input", Type: "filter", Hook: "input", Priority: 0,
-			Rules: append(input, nft.Rule{inL4, nft.In("listen", nft.Proto, nft.Dport), nft.Jump("fence")})},
+			Rules: append(input, nft.Rule{inL4, nft.In("listen", nft.Proto, nft.Dport), nft.Jump("fence")},
+				filter.ToTunnels)},
 		{Name: "fence", Rules: sources},
 		{Name: refused, Rules: unreachable},
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 )
@@ -59,7 +60,7 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 // settings returns l without what changes with blocks, nodes and machines.
 func (l Local) settings() Local {
 	l.Guests, l.StandIns, l.Gateways, l.NodeAddrs, l.Encryption.Remote = Guests{}, nil, nil, nil, nil
-	l.Floating.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, Boundary{}, false, false
+	l.Floating.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, filter.Boundary{}, false, false
 	l.VIPBlocks = nil
 	l.BridgeMACs = nil
 	l.Bridges = slices.Clone(l.Bridges)

@@ -93,8 +93,8 @@ func (t *Table) gateSets() []nft.Set {
 	}
 	out := []nft.Set{nft.SetOf("gate_links", []nft.Kind{nft.KindIfname}, inside, nft.Key(nil).Ifname)}
 	for _, v := range nft.Versions {
-		out = append(out, intervals(v, "gate_ranges", t.gate.ranges), intervals(v, "gate_shared", t.gate.shared),
-			intervals(v, "gate_own", t.Local))
+		out = append(out, nft.Intervals(v, "gate_ranges", t.gate.ranges), nft.Intervals(v, "gate_shared", t.gate.shared),
+			nft.Intervals(v, "gate_own", t.Local))
 	}
 	return out
 }

@@ -35,7 +35,7 @@ const firstSeconds = 600
 // guestSets are those that the rules below fill.
 func (t *Table) guestSets() []nft.Set {
 	return []nft.Set{
-		intervals(nft.V6, "local", t.Local),
+		nft.Intervals(nft.V6, "local", t.Local),
 		{Name: "first6", Key: []nft.Kind{nft.KindRaw6}, Learned: maxLearned},
 		{Name: "homes6", Key: []nft.Kind{nft.KindEther, nft.KindRaw6}, Learned: maxLearned},
 		strangers[nft.V4], strangers[nft.V6],

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 )
 
@@ -81,7 +82,7 @@ func openHold() (*hold, error) {
 // among them: connections survive without these until the repair.
 var heldSets = sync.OnceValue(func() map[string]bool {
 	t := Table{Bridges: []Bridge{{Internal: true}}, devices: deviceLimits{link: "any"}}
-	t.boundary.Guests = GuestLANs{Bridges: []string{"any"}, DNS: []netip.Prefix{linkLocal}}
+	t.boundary.Guests = filter.GuestLANs{Bridges: []string{"any"}, DNS: []netip.Prefix{linkLocal}}
 	names := map[string]bool{}
 	for _, s := range t.gateSets() {
 		names[baseName(s.Name)] = true
@@ -95,7 +96,7 @@ var heldSets = sync.OnceValue(func() map[string]bool {
 })
 
 // held reports whether a set is copied.
-func held(s *nft.Set) bool { return heldSets()[baseName(s.Name)] }
+func held(s *nft.Set) bool { return heldSets()[baseName(s.Name)] || filter.IsOfTunnel(s) }
 
 func heldLift() nft.Chain {
 	return nft.Chain{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
@@ -106,7 +107,7 @@ func heldLift() nft.Chain {
 // heldChains returns the chains of table inet nodenet-hold. The copies of filterChains come after the originals, which
 // count the drops. An established flow pays one comparison for them if it is forwarded, and none otherwise.
 func (t *Table) heldChains(tunnels []netip.AddrPort) []nft.Chain {
-	chains := append(t.filterChains(), lateBoundary())
+	chains := append(t.filterChains(), filter.LateRouted()...)
 	for i := range chains {
 		c := &chains[i]
 		if c.Hook == "" {
@@ -114,7 +115,7 @@ func (t *Table) heldChains(tunnels []netip.AddrPort) []nft.Chain {
 		}
 		c.Name = "held_" + c.Name
 		c.Priority++
-		c.Rules = append([]nft.Rule{{nft.MatchState{States: nft.Established}, nft.Accept}, {nft.Jump(BoundaryChain)}},
+		c.Rules = append([]nft.Rule{{nft.MatchState{States: nft.Established}, nft.Accept}, {nft.Jump(filter.Chain)}},
 			c.Rules...)
 		if c.Hook == "input" {
 			// Only first packets reach a NAT chain. It also keeps all NAT hooks registered, and its first rule conntrack.

@@ -25,7 +25,7 @@ type inheritedSet struct {
 var (
 	inheritedByElement = []string{"polin", "polout", "inpeers", "outpeers", "innets", "outnets", "polports", "policed",
 		"policedmacs"}
-	inheritedWhole = []string{"networks", "reach", "guarded", "trusted", "edges", "atedges"}
+	inheritedWhole = []string{"networks", "reach", "guarded", "trusted", "ungranted", "edges", "atedges"}
 )
 
 // baseName returns the name that a set has for IPv4.

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/lb/filter"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 )
@@ -13,7 +14,7 @@ import (
 // Forwarding that nodenet has enabled outlasts a cleanup if another program may need it. The LANs that the boundary has
 // kept apart must not be joined by that.
 
-// KeepLANsApart copies Boundary.NoTransit of one IP version from the kernel into a table that Cleanup leaves. It reports
+// KeepLANsApart copies filter.Transit.Denied of one IP version from the kernel into a table that Cleanup leaves. It reports
 // whether that table exists.
 func KeepLANsApart(v nft.Version) (bool, error) {
 	k, err := nft.Open()
@@ -21,8 +22,8 @@ func KeepLANsApart(v nft.Version) (bool, error) {
 		return false, err
 	}
 	defer func() { _ = k.Close() }()
-	pairs := crossings(v.Name("notransit"), nil)
-	lans := intervals(v, "lanranges", nil)
+	pairs := filter.Crossings(v.Name("notransit"), nil)
+	lans := nft.Intervals(v, "lanranges", nil)
 	for _, s := range []*nft.Set{&pairs, &lans} {
 		s.Elems, err = k.Elements("inet", nft.TableName, s)
 		if err != nil && !errors.Is(err, unix.ENOENT) {

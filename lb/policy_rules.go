@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 )
 
@@ -29,7 +30,7 @@ func (t *Table) networkSets() []nft.Set {
 			}
 		}
 		reach.Elems = nft.Sorted(reach.Elems)
-		out = append(out, intervals(v, "networks", maximal(prefixes)), reach)
+		out = append(out, nft.Intervals(v, "networks", maximal(prefixes)), reach)
 	}
 	return out
 }
@@ -70,7 +71,7 @@ func policyChains(free []nft.Rule) []nft.Chain {
 	denied := []nft.Rule{{nft.Count{}, nft.Drop}}
 	permit := slices.Concat(fencedTargets(), free, []nft.Rule{
 		{neighbours, nft.In("switched", nft.Iif, nft.Oif), nft.Return}, // br_netfilter brings them here
-		{nft.NotIn("links", nft.Iif), nft.Jump("transit")},
+		{nft.NotIn("links", nft.Iif), nft.Jump(filter.TransitChain)},
 	})
 	var ways []nft.Chain
 	// judge returns the rule that applies a direction's policy of the workload at self.
@@ -107,7 +108,7 @@ func policyChains(free []nft.Rule) []nft.Chain {
 	}
 	return slices.Concat(
 		[]nft.Chain{{Name: "permit", Rules: permit}, {Name: "resumed", Rules: resumed}, {Name: "isolated", Rules: denied},
-			{Name: UntrustedChain, Rules: denied}},
+			{Name: filter.UntrustedChain, Rules: denied}},
 		ways, []nft.Chain{onPorts("egress", nft.Dport), onPorts("ingress", nft.Dport), onPorts("egress-reply", nft.Sport),
 			onPorts("ingress-reply", nft.Sport)},
 	)

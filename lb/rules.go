@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 )
 
@@ -87,8 +88,7 @@ func never(v nft.Version) []netip.Prefix {
 	return []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 }
 
-// neighbours are the messages of neighbour discovery (RFC 4861 §4).
-var neighbours = nft.MatchICMP{V: nft.V6, First: 133, Last: 137}
+var neighbours = nft.NeighborDiscovery
 
 func host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
@@ -132,7 +132,7 @@ func (t *Table) chains() []nft.Chain {
 	if !t.held {
 		raw = t.untracked(nil)
 	}
-	return slices.Concat(raw, []nft.Chain{t.boundaryChain()}, t.wayBack(), t.byEntrance(), t.fromCard(), []nft.Chain{
+	return slices.Concat(raw, t.boundaryChains(), t.wayBack(), t.byEntrance(), t.fromCard(), []nft.Chain{
 		{Name: "pre", Type: "nat", Hook: "prerouting", Priority: -100, Rules: pre},
 		{Name: "out", Type: "nat", Hook: "output", Priority: -100,
 			Rules: slices.Concat(t.remoteProbes(), toListeners(), dispatch)},
@@ -151,10 +151,10 @@ func (t *Table) filterChains() []nft.Chain {
 	}
 	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept})
 	forward = append(forward, t.gate.newFromOutside()...)
-	forward = append(append(forward, t.boundary.Guests.forward()...), toUnassigned, nft.Rule{nft.GoTo("permit")})
-	return slices.Concat(admitChains(), guestLANChains(), unassignedChains(),
+	forward = append(append(forward, t.boundary.Guests.Forward()...), toUnassigned, nft.Rule{nft.GoTo("permit")})
+	return slices.Concat(t.boundary.Chains(), unassignedChains(),
 		[]nft.Chain{{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward}, t.internals()},
-		policyChains(t.toStandIn(nft.Return)), fence(append(t.gate.newFromOutside(), t.boundary.Guests.input()...)))
+		policyChains(t.toStandIn(nft.Return)), fence(append(t.gate.newFromOutside(), t.boundary.Guests.Input()...)))
 }
 
 // toListeners leads the host's own packets to a port published on loopback to the
@@ -195,6 +195,10 @@ func (t *Table) internals() nft.Chain {
 	for _, v := range nft.Versions {
 		outside := nft.NotIn(v.Name("inside"), v.Saddr(), v.Daddr())
 		out.Rules = append(out.Rules, nft.Rule{from, outside, nft.Drop}, nft.Rule{to, outside, nft.Drop})
+		// Another node would take a client that this one masquerades for the node itself.
+		remote := nft.In(v.Name("internalranges"), v.Daddr())
+		out.Rules = append(out.Rules, nft.Rule{remote, nft.In("tunnels", nft.Oif), outside, nft.Drop},
+			nft.Rule{remote, nft.In(v.Name("blocks"), v.Daddr()), outside, nft.Drop})
 	}
 	return out
 }
@@ -313,8 +317,8 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 	return guard, []nft.Chain{
 		{Name: v.Name("dispatch"), Rules: dispatch},
 		{Name: v.Name("vip"), Rules: vip},
-		{Name: v.Name("external"), Rules: externalRules(v, slices.Concat(t.boundary.toLANAddrs(v), served))},
-		admitExternal(v),
+		{Name: v.Name("external"), Rules: externalRules(v, slices.Concat(t.boundary.ToLANAddrs(v), served))},
+		filter.AdmitExternal(v),
 		{Name: v.Name("unserved"), Rules: unserved},
 		{Name: v.Name("host"), Rules: ports},
 		{Name: v.Name("guard"), Rules: guard},

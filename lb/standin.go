@@ -2,6 +2,7 @@ package lb
 
 import (
 	"net/netip"
+	"slices"
 
 	"nodenet/lb/nft"
 )
@@ -32,9 +33,15 @@ func (t *Table) untracked(tunnels []netip.AddrPort) []nft.Chain {
 	if len(rules[nft.V6]) > 0 {
 		raw = append(raw, nft.Rule{nft.MatchIPv6{}, nft.Jump("raw6")})
 	}
+	// The input chain of table nodenet-hold sees only tracked packets, and must refuse those of other senders.
+	fromNodes := untrackedTunnels(tunnels, nft.Version.Daddr)
+	for i, rule := range fromNodes {
+		v := nft.VersionOf(tunnels[i].Addr())
+		fromNodes[i] = slices.Insert(rule, len(rule)-1, nft.Stmt(nft.In(v.Name("nodes"), v.Saddr())))
+	}
 	return []nft.Chain{
 		{Name: "raw_pre", Type: "filter", Hook: "prerouting", Priority: -300,
-			Rules: append(untrackedTunnels(tunnels, nft.Version.Daddr), raw...)},
+			Rules: append(fromNodes, raw...)},
 		{Name: "raw_out", Type: "filter", Hook: "output", Priority: -300,
 			Rules: append(untrackedTunnels(tunnels, nft.Version.Saddr), raw...)},
 		{Name: "raw6", Rules: rules[nft.V6]},

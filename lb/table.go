@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/filter"
 	"nodenet/lb/loopback"
 	"nodenet/lb/nft"
 	"nodenet/spec"
@@ -79,7 +80,7 @@ type Local struct {
 	DeviceLink string
 	WebPorts   []uint16 // of the ingress, for devices
 	Encryption Encryption
-	Boundary   Boundary
+	Boundary   filter.Boundary
 	// Stale is set until the first sync with a peer: the view may be older than the kernel, see inherit.go.
 	Stale bool
 	// Unrecorded is set while workloads may exist that have lost their records.
@@ -158,7 +159,7 @@ type Table struct {
 	foreignMarks       bool
 	entrances          Entrances
 	gate               gate
-	boundary           Boundary
+	boundary           filter.Boundary
 	blind              []netip.Prefix     // see environment.blind
 	routed             []netip.Prefix     // with setBlocks, the parts of Cluster that may be behind other interfaces than Links
 	vipBlocks          []netip.Prefix     // see Local; with OtherRanges

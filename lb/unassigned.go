@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -51,18 +52,18 @@ func outsideVIPBlocks(v nft.Version) nft.Rule {
 }
 
 func (t *Table) unassignedSets() []nft.Set {
-	var uturns []Crossing
+	var uturns []filter.Crossing
 	for _, r := range t.boundary.Routes {
 		if r.Device != "" && !slices.Contains(t.Tunnels, r.Device) {
-			uturns = append(uturns, Crossing{r.Device, r.Device})
+			uturns = append(uturns, filter.Crossing{In: r.Device, Out: r.Device})
 		}
 	}
-	sets := []nft.Set{crossings("uturns", uturns),
+	sets := []nft.Set{filter.Crossings("uturns", uturns),
 		nft.SetOf("hostbridges", []nft.Kind{nft.KindIfname}, slices.Collect(maps.Keys(t.bridgeMACs)), nft.Key(nil).Ifname),
 		nft.SetOf("hostmacs", []nft.Kind{nft.KindEther}, slices.Collect(maps.Values(t.bridgeMACs)), nft.Key(nil).Ether),
 		nft.SetOf("joined", []nft.Kind{nft.KindIfname}, slices.Concat(t.Links, t.otherLinks), nft.Key(nil).Ifname)}
 	for _, v := range nft.Versions {
-		sets = append(sets, intervals(v, "routed", t.routed), intervals(v, "vipblocks", t.vipBlocks))
+		sets = append(sets, nft.Intervals(v, "routed", t.routed), nft.Intervals(v, "vipblocks", t.vipBlocks))
 	}
 	return sets
 }
@@ -111,6 +112,6 @@ func (ix *policyIndex) countBlocks(v *state.View, node *state.NodeView, d int) {
 		}
 	}
 	for _, p := range maximal(blocks) {
-		ix.live[setBlocks][nft.VersionOf(p.Addr())].count(interval(p), d)
+		ix.live[setBlocks][nft.VersionOf(p.Addr())].count(nft.Interval(p), d)
 	}
 }

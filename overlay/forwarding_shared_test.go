@@ -61,7 +61,11 @@ func (h *bootedHost) has(want string, paths ...string) {
 func (h *bootedHost) isRouter(want bool) {
 	h.t.Helper()
 	var v4, v6 bool
-	h.do(func() (err error) { v4, v6, err = IsRouter(h.dir); return err })
+	h.do(func() error {
+		r4, r6, err := RouterOf(h.dir)
+		v4, v6 = r4.Forwards, r6.Forwards
+		return err
+	})
 	if v4 != want || v6 != want {
 		h.t.Errorf("router for IPv4: %t, for IPv6: %t, want %t", v4, v6, want)
 	}

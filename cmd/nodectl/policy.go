@@ -174,7 +174,8 @@ func policyTestText(w io.Writer, t *api.PolicyTest, lookups bool) {
 		for _, k := range r.Kernel {
 			fmt.Fprintf(w, "  kernel    %s\n", kernelText(k))
 			if k.Untrusted {
-				row(w, "  trust     "+k.Node+" does not trust the client: only published ports, node ports and external addresses work")
+				row(w, "  trust     "+k.Node+" does not trust the client: "+cmp.Or(k.Reason, "no rule trusts it")+
+					". Only published ports, node ports and external addresses work")
 			}
 			if lookups {
 				for _, l := range k.Lookups {

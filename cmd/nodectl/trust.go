@@ -27,19 +27,19 @@ func (c *cli) trustCmd() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "trust",
 		Short: "Choose the clients that reach workloads, DNS and private routes",
-		Long: `Trusted clients reach workloads and service addresses by a route, the cluster's DNS
-and private ingress routes. A node trusts the cluster, its own private subnets, the
-IPv6 prefixes on their links, and the prefixes that you add. The rule with the longest
-matching prefix wins.`,
+		Long: `A node's own private LANs get the cluster's DNS and private ingress routes. The prefixes
+that you add get those too, and reach workloads and service addresses by a route. The
+rule with the longest matching prefix wins. A link with a public IPv4 address and
+Docker's own networks have no implicit trust.`,
 	},
 		show(c, "ls", "List the rules, and which subnets this node trusts", api.PathTrust, trustTable),
 		c.trustRuleCmd(api.TrustRule{}, writer(&cobra.Command{Use: "add PREFIX", Short: "Trust the clients in a prefix",
 			Example: "  nodectl trust add 10.20.0.0/16\n  nodectl trust add 100.64.0.0/10 --on node1"})),
 		c.trustRuleCmd(api.TrustRule{Deny: true}, writer(&cobra.Command{Use: "deny PREFIX",
-			Short:   "Stop trusting a subnet, such as a guest LAN or a provider's private range",
+			Short:   "Stop trusting a subnet, such as a guest LAN or a cloud's shared network",
 			Example: "  nodectl trust deny 192.168.2.0/24\n  nodectl trust deny 10.19.0.0/16 --on node2"})),
 		rm,
-		verb(c, writer(&cobra.Command{Use: "close", Short: "Close the cluster to untrusted clients (the default of a new cluster)"}),
+		verb(c, writer(&cobra.Command{Use: "close", Short: "Close the cluster to untrusted clients (the default)"}),
 			post[api.Trust](api.PathTrustMode, api.TrustMode{}), trustTable),
 		verb(c, writer(&cobra.Command{Use: "open", Short: "Open workloads and routes with local-use names to all clients",
 			Long: `Let every client with a route reach workloads and service addresses. Public subnets of
@@ -68,11 +68,11 @@ func trustTable(w io.Writer, t api.Trust) {
 		mode = "open: all clients that no rule denies reach workloads, and routes with local-use names are public"
 	}
 	row(w, fmt.Sprintf("the cluster is %s\n", mode))
-	row(w, "PREFIX", "NODE", "INTERFACE", "TRUSTED", "WHY")
+	row(w, "PREFIX", "NODE", "INTERFACE", "TRUSTED", "ROUTED", "WHY")
 	for _, s := range t.Subnets {
-		row(w, s.Prefix, t.Node, s.Interface, s.Trusted, s.Why)
+		row(w, s.Prefix, t.Node, s.Interface, s.Trusted, s.Routed, s.Why)
 	}
 	for _, r := range t.Rules {
-		row(w, r.Prefix, cmp.Or(r.Node, "(all)"), "", !r.Deny, "rule")
+		row(w, r.Prefix, cmp.Or(r.Node, "(all)"), "", !r.Deny, !r.Deny, "rule")
 	}
 }

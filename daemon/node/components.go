@@ -80,6 +80,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	n.taken, n.narrowed = make(chan struct{}, 1), make(chan struct{}, 1)
 	n.openEndpoints()
 	n.dockerBridges = docker.LoadBridges(n.dir)
+	n.dockerBridges.Listed = func() { reconcile.Wake(n.taken) }
 	n.overlay, err = overlay.New(overlay.Options{
 		Logger: log("overlay"), Registry: reg, StateDir: n.dir, Part: n.parts.of("overlay"),
 		HostChanged: func() {

@@ -237,8 +237,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 	})
 	n.declarer.Initial = n.initialRecords
-	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow}
-	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Dir: n.dir}); err != nil {
+	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow, Refused: n.lb.RefusedClients}
+	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Clients: n.clientsNow, Dir: n.dir}); err != nil {
 		return err
 	}
 	n.webRoutes = webroutes.New(n.Env)

@@ -18,6 +18,7 @@ import (
 // verdict returns the lines of this node's parts, and all problems. Whatever shows the node's health gets it here.
 func (n *Node) verdict(sn *state.Snapshot) (lines []api.SubsystemStatus, problems []api.Problem) {
 	n.lb.ReadRefusals(sn.View())
+	n.boundary.ReadRefusals()
 	return n.knownVerdict(sn)
 }
 

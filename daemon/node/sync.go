@@ -42,7 +42,7 @@ type syncer struct {
 	named     []string          // see lookAtNamedLinks
 	planner   overlay.Planner
 	trusted   *access.Tracker
-	router    [len(nft.Versions)]bool // see rules.Host
+	router    [len(nft.Versions)]overlay.Router
 	// behind is closed by the first sync with a peer, and nil once the components have that state.
 	behind  <-chan struct{}
 	joining bool // the node had no state at its start
@@ -163,6 +163,7 @@ func (s *syncer) apply(sn *state.Snapshot) {
 	v, l := sn.View(), s.host.now()
 	if s.behind != nil && s.joining && !v.Trust.Chosen { // routes may arrive before the cluster's mode
 		v = new(*v)
+		v.Trust.Mixed = false
 		v.Trust.Closed = true
 	}
 	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()

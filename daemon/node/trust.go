@@ -11,6 +11,7 @@ import (
 	"nodenet/daemon/controller/publish"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/diag/exposure"
+	"nodenet/daemon/runtime/setup"
 	"nodenet/ingress"
 	"nodenet/internal/access"
 	"nodenet/internal/base/hostaddr"
@@ -20,7 +21,16 @@ import (
 )
 
 func (n *Node) newTracker() *access.Tracker {
-	return &access.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed}
+	t := &access.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed,
+		IsDocker:    func(link string) bool { return n.dockerBridges.MayBe(link) }, // those are loaded later
+		DockerSetUp: func() bool { return slices.Contains(setup.DockerDNS("/"), n.Config.ServiceRange.DNS) }}
+	if bgp := n.Config.BGP; bgp != nil {
+		t.BGP = access.BGP{Table: bgp.Table != 0, Networks: bgp.Networks, Services: bgp.ServiceRange}
+		for _, p := range bgp.Peers {
+			t.BGP.Peers = append(t.BGP.Peers, p.Addr)
+		}
+	}
+	return t
 }
 
 // clientsNow returns the trusted clients for a command.
@@ -29,7 +39,7 @@ func (n *Node) clientsNow(v *state.View) *access.Clients { return n.newTracker()
 // observeClients reads what the boundary depends on besides the view.
 func (s *syncer) observeClients() {
 	s.trusted.Refresh()
-	if v4, v6, err := overlay.IsRouter(s.dir); err == nil { // the overlay reports errors of that file
+	if v4, v6, err := overlay.RouterOf(s.dir); err == nil { // the overlay reports errors of that file
 		s.router[nft.V4], s.router[nft.V6] = v4, v6
 	}
 }

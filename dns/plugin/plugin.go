@@ -48,6 +48,8 @@ type Query struct {
 	Confined func(context.Context) bool
 	// Guest is the network of a client on a guest LAN.
 	Guest string
+	// NoCluster is set for a client that gets all names except those of the cluster's zone.
+	NoCluster bool
 	// Route selects the client's upstreams.
 	Route Route
 	// OnSite is set for a name that only upstreams in the operator's own network may see.

@@ -1,14 +1,6 @@
-// Package access defines the clients that a node trusts. Forwarding, DNS and private ingress routes all use it.
-//
-// Later lines override earlier ones:
-//
-//  1. the node's private subnets, the global IPv6 prefixes beside them, and the LANs that are networks of the cluster
-//  2. the operator's rules and the LANs with `guest`, from the shortest prefix to the longest
-//  3. the cluster: its routed networks, nodes and devices. Packet rules confine devices to their grants.
 package access
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"sync"
@@ -20,16 +12,35 @@ import (
 	"nodenet/spec"
 )
 
-// Clients are the trusted clients of one node. They are immutable.
-type Clients struct {
-	Subnets []api.Subnet // without those of the cluster's own interfaces
-	Own     []netip.Addr // the node's addresses in them
+// Host is what the clients of a node depend on besides the view.
+type Host struct {
+	Node   string // its name
+	Addrs  []Address
+	Docker Docker
+	BGP    BGP
+}
 
-	// Forwarded may reach workloads and service addresses by a route, as may nodes. An open cluster has all
-	// clients here that no rule denies. Nil: everyone may.
-	Forwarded []netip.Prefix
-	// Edges are the interfaces with other clients on their link. These can forge any source address, so only AtEdges
-	// count there: the trusted parts of those links, and the operator's prefixes.
+// Docker describes the host's Docker.
+type Docker struct {
+	Bridges []string // the interfaces of its own networks
+	SetUp   bool     // see Settings
+}
+
+// Clients gives each address its kind, on one node. It is immutable.
+//
+// Later lines override earlier ones:
+//
+//  1. the node's subnets, and the LANs that are networks of the cluster
+//  2. the operator's rules and the LANs with `guest`, from the shortest prefix to the longest
+//  3. the cluster: its routed networks, devices and nodes
+type Clients struct {
+	Settings Settings
+	Subnets  []api.Subnet // without those of the cluster's own interfaces
+	Own      []netip.Addr // the node's addresses in them
+	Docker   []string     // Docker.Bridges
+
+	// Edges are the interfaces with untrusted clients on their link. These can forge any source address, so only
+	// AtEdges count there: the trusted parts of those links, and the operator's prefixes.
 	Edges   []string
 	AtEdges []netip.Prefix
 	// Denied are the interfaces whose subnets are all denied.
@@ -37,177 +48,200 @@ type Clients struct {
 	Internal []netip.Prefix // internal networks, without this node's addresses
 	Guests   []GuestLAN
 
-	trusted  *netipx.IPSet
-	answered *netipx.IPSet
-	nodes    func() *netipx.IPSet
-	remote   func() []netip.Prefix
+	kinds   [numClients]*netipx.IPSet // disjoint; without Granted and the other nodes
+	grants  []grant
+	allowed [numTargets]*netipx.IPSet
+	nodes   func() *netipx.IPSet
+	remote  func() []netip.Prefix
+	before  func() *Clients
 }
 
-// Contains reports whether a client is trusted.
-func (c *Clients) Contains(a netip.Addr) bool { return c.trusted.Contains(a) || c.IsNode(a) }
+// Kind returns the kind of a client. It is never Granted, which depends on the target: see Routed.
+func (c *Clients) Kind(a netip.Addr) Client {
+	kind := c.kindBySubnet(a)
+	if kind != Node && c.IsNode(a) {
+		return Node
+	}
+	return kind
+}
+
+func (c *Clients) kindBySubnet(a netip.Addr) Client {
+	return Client(max(0, slices.IndexFunc(c.kinds[:], func(set *netipx.IPSet) bool { return set.Contains(a) })))
+}
+
+// Judge decides on one client. For workloads and VIPs, Routed also knows the grants.
+func (c *Clients) Judge(a netip.Addr, t Target) Verdict { return Decide(c.Kind(a), t, c.Settings) }
+
+// Allows is Judge without the reason. It lists the nodes only for a client that it would refuse otherwise.
+func (c *Clients) Allows(a netip.Addr, t Target) bool { return c.allowed[t].Contains(a) || c.IsNode(a) }
+
+// Allowed returns the clients that reach a kind of target, without the other nodes.
+func (c *Clients) Allowed(t Target) *netipx.IPSet { return c.allowed[t] }
+
+// OfKind returns the clients of a kind, without the other nodes.
+func (c *Clients) OfKind(kind Client) *netipx.IPSet { return c.kinds[kind] }
+
+// Nearby returns the clients on the node's own private links that may lack access, although no rule denies them.
+func (c *Clients) Nearby() *netipx.IPSet {
+	var b netipx.IPSetBuilder
+	b.AddSet(c.kinds[Neighbor])
+	b.Intersect(Set(Private))
+	b.AddSet(c.kinds[LAN])
+	b.AddSet(c.kinds[Container])
+	b.RemoveSet(Set(linkLocal))
+	return finish(&b)
+}
 
 // IsNode reports whether an address is that of a member's host.
 func (c *Clients) IsNode(a netip.Addr) bool { return c.nodes().Contains(a) }
 
-// Prefixes returns the clients of private routes. Those would lead workloads out of an internal network.
-func (c *Clients) Prefixes() []netip.Prefix {
-	return append(Set(c.trusted.Prefixes(), c.Internal...).Prefixes(), c.nodes().Prefixes()...)
-}
+// Nodes returns the addresses of the members' hosts.
+func (c *Clients) Nodes() []netip.Prefix { return c.nodes().Prefixes() }
 
-// Answered returns the clients of DNS, except nodes. In an open cluster they include the node's public subnets.
-func (c *Clients) Answered() []netip.Prefix { return c.answered.Prefixes() }
+// BeforeUpgrade returns the clients as they were while the cluster had a node of the baseline.
+func (c *Clients) BeforeUpgrade() *Clients { return c.before() }
 
-var (
-	everyone  = prefixes("0.0.0.0/0", "::/0")
-	loopback  = prefixes("127.0.0.0/8", "::1/128")
-	linkLocal = prefixes("169.254.0.0/16", "fe80::/10")
-	// Private are the ranges of RFC 1918 and RFC 4193. The shared range 100.64.0.0/10 has a provider's other customers.
-	Private = prefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
-)
-
-func prefixes(texts ...string) (out []netip.Prefix) {
-	for _, s := range texts {
-		out = append(out, netip.MustParsePrefix(s))
-	}
-	return out
-}
-
-// Set returns the addresses that are in one of some prefixes and in none of the holes. It skips invalid prefixes.
-func Set(in []netip.Prefix, holes ...netip.Prefix) *netipx.IPSet {
-	var b netipx.IPSetBuilder
-	for _, p := range in {
-		b.AddPrefix(p)
-	}
-	for _, p := range holes {
-		b.RemovePrefix(p)
-	}
-	set, _ := b.IPSet() // the error lists the skipped prefixes
-	return set
-}
-
-// Single returns the prefix of one address.
-func Single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
-
-// Derive returns the trusted clients of the node with a name and these addresses.
-func Derive(v *state.View, node string, addrs []Address) *Clients {
-	given := rulesOf(v, node)
-	rules := given.withGuests(v)
-	c := new(Clients)
-	c.Subnets, c.Own = subnetsOf(v, addrs)
-	denied := judge(c.Subnets, rules)
-	c.findGuests(v, addrs, given)
-
-	cluster, lans := networksOf(v)
-	var own []netip.Prefix
-	for _, a := range addrs {
-		own = append(own, Single(a.Prefix.Addr()))
-	}
-	for i := range v.Networks {
-		if v.Networks[i].Internal {
-			c.Internal = append(c.Internal, Set(v.Networks[i].Ranges(), own...).Prefixes()...)
-		}
-	}
-	cluster = append(cluster, own...)
-	var attached, uplinks []netip.Prefix
-	for _, s := range c.Subnets {
-		attached = append(attached, s.Prefix)
-		if s.Trusted {
-			lans = append(lans, s.Prefix)
-		}
-		if isUplink(v, s) {
-			uplinks = append(uplinks, s.Prefix)
-		}
-	}
-	with := func(base []netip.Prefix) *netipx.IPSet {
-		outside := rules.apply(Set(base, denied...))
-		all := slices.Concat(outside, cluster)
-		// A link-local address does not show its link.
-		if set := Set(all); !containsAll(set, attached) || !containsAll(Set(outside), uplinks) {
-			return set
-		}
-		return Set(append(all, linkLocal...))
-	}
-	c.trusted, c.nodes = with(lans), nodesOf(v, attached)
-	c.remote = remoteLANs(v, c.Subnets)
-	c.answered = c.trusted
-	forwarded := c.trusted
-	if !v.Trust.Closed {
-		c.answered, forwarded = with(formerlyAnswered(v, addrs)), with(everyone)
-	}
-	if !v.Trust.Closed && v.Trust.Chosen { // an upgrade alone admits nobody
-		c.answered = Set(append(c.answered.Prefixes(), c.trusted.Prefixes()...))
-	}
-	if !forwarded.Equal(Set(everyone)) {
-		c.Forwarded = forwarded.Prefixes()
-		c.findEdges(v.Trust.Closed, Set(rules.apply(Set(lans, denied...))), rules, denied)
-	}
+// Derive returns the clients of a node.
+func Derive(v *state.View, h Host) *Clients {
+	c := derive(v, h)
+	// The result outlives the view, and must not keep all of it in memory.
+	mixed := state.View{Self: v.Self, Nodes: v.Nodes, Networks: v.Networks, DeviceRange: v.DeviceRange,
+		Encryption: v.Encryption, Trust: v.Trust.BeforeUpgrade()}
+	c.before = sync.OnceValue(func() *Clients { return derive(state.NewView(mixed, nil, nil), h) })
 	return c
 }
 
-func containsAll(set *netipx.IPSet, list []netip.Prefix) bool {
-	return !slices.ContainsFunc(list, func(p netip.Prefix) bool { return !set.ContainsPrefix(p) })
+func derive(v *state.View, h Host) *Clients {
+	given := rulesOf(v, h.Node)
+	rules := given.withGuests(v)
+	c := &Clients{Docker: h.Docker.Bridges,
+		Settings: Settings{Open: !v.Trust.Closed, Mixed: v.Trust.Mixed, DockerSetUp: h.Docker.SetUp}}
+	c.Subnets, c.Own = subnetsOf(v, h.Addrs)
+
+	var p painter
+	p.paint(Outsider, everyone...)
+	c.paintSubnets(&p, v, rules)
+	for _, r := range rules {
+		if r.Deny {
+			p.paint(Denied, r.Prefix)
+		} else {
+			p.paint(Trusted, r.Prefix)
+		}
+	}
+	outside := p.sets()
+	paintCluster(&p, v, h.Addrs)
+	c.kinds = p.sets()
+
+	var attached []netip.Prefix
+	for _, s := range c.Subnets {
+		attached = append(attached, s.Prefix)
+	}
+	c.nodes = nodesOf(v, attached)
+	c.remote = remoteLANs(v, c.Subnets)
+	c.Internal = c.kinds[Confined].Prefixes()
+	c.paintLinkLocal(&p, v, outside)
+	for t := range numTargets {
+		c.allowed[t] = c.union(c.kinds, t)
+	}
+	c.findGuests(v, h.Addrs, given)
+	c.findGrants(v, h.BGP)
+	c.findEdges(outside)
+	return c
 }
 
-// formerlyAnswered returns the DNS clients of releases without this package.
-func formerlyAnswered(v *state.View, addrs []Address) (all []netip.Prefix) {
-	for _, a := range addrs {
-		all = append(all, a.Prefix)
+// union returns the addresses of those kinds that reach a kind of target.
+func (c *Clients) union(kinds [numClients]*netipx.IPSet, t Target) *netipx.IPSet {
+	var b netipx.IPSetBuilder
+	for kind, set := range kinds {
+		if Decide(Client(kind), t, c.Settings).Allowed {
+			b.AddSet(set)
+		}
 	}
-	for i := range v.Networks {
-		all = append(append(all, v.Networks[i].Ranges()...), v.Networks[i].DNSPrefix6())
-	}
-	if len(v.Trust.Rules) == 0 {
-		all = append(all, linkLocal...)
-	}
-	return all
+	return finish(&b)
 }
 
-// findEdges sets Edges, AtEdges and Denied. outside are the trusted clients without the cluster.
-func (c *Clients) findEdges(closed bool, outside *netipx.IPSet, rules ruleList, denied []netip.Prefix) {
-	allowed := Set(rules.apply(Set(everyone, denied...)))
+// paintLinkLocal gives link-local addresses the least trust of any link, because they do not show theirs. outside are
+// the kinds without the cluster.
+func (c *Clients) paintLinkLocal(p *painter, v *state.View, outside [numClients]*netipx.IPSet) {
+	private := c.union(outside, PrivateRoutes)
+	resolved := c.union(outside, ClusterNames)
+	kind := LAN
+	for _, s := range c.Subnets {
+		switch {
+		case private.ContainsPrefix(s.Prefix):
+		case s.Prefix.IsSingleIP() && !isUplink(v, s): // a VPN, without neighbours
+		case slices.Contains(c.Docker, s.Interface):
+			if s.Prefix.Addr().Is6() { // Docker disables IPv6 in other containers
+				kind = min(kind, Container)
+			}
+		case resolved.ContainsPrefix(s.Prefix) && !s.Prefix.IsSingleIP():
+			kind = min(kind, Neighbor)
+		default:
+			return
+		}
+	}
+	var unnamed netipx.IPSetBuilder
+	unnamed.AddSet(Set(linkLocal))
+	unnamed.Intersect(c.kinds[Outsider])
+	p.paint(kind, finish(&unnamed).Prefixes()...)
+	c.kinds = p.sets()
+}
+
+// findEdges sets Edges, AtEdges and Denied. outside are the kinds without the cluster.
+func (c *Clients) findEdges(outside [numClients]*netipx.IPSet) {
+	admitted := c.union(outside, LANAddresses)
 	for _, s := range c.Subnets {
 		whole := !slices.ContainsFunc(c.Subnets, func(o api.Subnet) bool {
-			return o.Interface == s.Interface && allowed.OverlapsPrefix(o.Prefix)
+			return o.Interface == s.Interface && !outside[Denied].ContainsPrefix(o.Prefix)
 		})
 		if whole {
 			c.Denied = append(c.Denied, s.Interface)
 		}
-		if whole || closed && !outside.ContainsPrefix(s.Prefix) {
+		if whole || !c.Settings.Open && !admitted.ContainsPrefix(s.Prefix) {
 			c.Edges = append(c.Edges, s.Interface)
 		}
 	}
-	var onLink, elsewhere []netip.Prefix
+	var b netipx.IPSetBuilder
+	b.AddSet(outside[Trusted])
 	for _, s := range c.Subnets {
 		if slices.Contains(c.Edges, s.Interface) {
-			onLink = append(onLink, s.Prefix)
-		} else {
-			elsewhere = append(elsewhere, s.Prefix)
+			b.AddPrefix(s.Prefix)
 		}
 	}
-	untrusted := Set(everyone, outside.Prefixes()...).Prefixes()
-	c.AtEdges = Set(append(rules.apply(Set(nil)), onLink...), append(untrusted, elsewhere...)...).Prefixes()
+	b.Intersect(admitted)
+	for _, s := range c.Subnets {
+		if !slices.Contains(c.Edges, s.Interface) {
+			b.RemovePrefix(s.Prefix)
+		}
+	}
+	c.AtEdges = finish(&b).Prefixes()
 }
 
-// networksOf returns the ranges that belong to the cluster alone, and its parts of those that it shares with a LAN.
-func networksOf(v *state.View) (cluster, lans []netip.Prefix) {
-	cluster = append([]netip.Prefix{v.DeviceRange}, loopback...)
-	if v.Encryption.Phase != state.PhaseOff {
-		cluster = append(cluster, v.Encryption.Range)
-	}
+func paintCluster(p *painter, v *state.View, addrs []Address) {
 	for i := range v.Networks {
-		if n := &v.Networks[i]; n.OnLAN() || n.AddressesOnly {
-			lans = append(lans, Set(n.Ranges(), n.Withheld()...).Prefixes()...)
-		} else {
-			cluster = append(cluster, n.Ranges()...)
+		switch n := &v.Networks[i]; {
+		case n.Internal:
+			p.paint(Confined, n.Ranges()...)
+		case !n.OnLAN() && !n.AddressesOnly:
+			p.paint(Workload, n.Ranges()...)
 		}
 	}
-	return cluster, lans
+	p.paint(Device, v.DeviceRange)
+	p.paint(Node, loopback...)
+	if v.Encryption.Phase != state.PhaseOff {
+		p.paint(Node, v.Encryption.Range)
+	}
+	for _, a := range addrs {
+		p.paint(Node, Single(a.Prefix.Addr()))
+	}
 }
 
 // OfCluster reports whether a prefix lies in ranges that no rule can deny.
-func OfCluster(v *state.View, p netip.Prefix) bool {
-	cluster, _ := networksOf(v)
-	return Set(cluster).ContainsPrefix(p)
+func OfCluster(v *state.View, prefix netip.Prefix) bool {
+	var p painter
+	p.paint(Outsider, everyone...)
+	paintCluster(&p, v, nil)
+	return !p.sets()[Outsider].OverlapsPrefix(prefix)
 }
 
 // nodesOf lists the members' addresses at the first call, because most clients are decided without them.
@@ -226,42 +260,4 @@ func nodesOf(v *state.View, attached []netip.Prefix) func() *netipx.IPSet {
 		}
 		return Set(all)
 	})
-}
-
-// ruleList has the rules of one node. A later one overrides an earlier one.
-type ruleList []state.TrustRule
-
-func rulesOf(v *state.View, node string) ruleList {
-	recorded := v.NodeName(v.Self) // after a rename, the old name until the node has written its record
-	rules := slices.DeleteFunc(slices.Clone(v.Trust.Rules), func(r state.TrustRule) bool {
-		return !v.Trust.Applies(&r, v.Self, node, recorded)
-	})
-	rank := func(r state.TrustRule) int {
-		switch {
-		case r.Node == "":
-			return 0
-		case !r.Deny:
-			return 1
-		}
-		return 2
-	}
-	slices.SortFunc(rules, func(a, b state.TrustRule) int {
-		return cmp.Or(a.Prefix.Bits()-b.Prefix.Bits(), rank(a)-rank(b))
-	})
-	return rules
-}
-
-// apply returns a set of clients as the rules change it.
-func (rules ruleList) apply(base *netipx.IPSet) []netip.Prefix {
-	var b netipx.IPSetBuilder
-	b.AddSet(base)
-	for _, r := range rules {
-		if r.Deny {
-			b.RemovePrefix(r.Prefix)
-		} else {
-			b.AddPrefix(r.Prefix)
-		}
-	}
-	set, _ := b.IPSet() // rules are validated
-	return set.Prefixes()
 }

@@ -59,50 +59,76 @@ func isUplink(v *state.View, s api.Subnet) bool {
 	return s.Prefix.IsSingleIP() && (!state.OfSite(a) || self != nil && self.Advertise == a)
 }
 
-// judge decides on each subnet. It returns the IPv6 subnets that lose their trust with the IPv4 subnet of their link,
-// since a home's IPv6 prefix changes too often for a rule.
-func judge(subnets []api.Subnet, rules ruleList) (denied []netip.Prefix) {
-	type link struct{ private, public, denied bool }
+// link sums up the subnets of one interface.
+type link struct {
+	private bool
+	public  bool // it has an IPv4 address that is not private, so its private ranges may be a provider's
+	denied  bool // a rule denies its IPv4 subnet
+}
+
+func linksOf(subnets []api.Subnet, rules ruleList) map[string]link {
 	links := map[string]link{}
 	for _, s := range subnets {
 		l, rule, is4 := links[s.Interface], rules.covering(s.Prefix), s.Prefix.Addr().Is4()
-		switch {
-		case rule != nil && rule.Deny:
-			l.denied = l.denied || is4
-		case isPrivate(s.Prefix):
-			l.private = true
-		case is4:
-			l.public = true
-		}
+		denied := rule != nil && rule.Deny
+		l.denied = l.denied || denied && is4
+		l.private = l.private || !denied && isPrivate(s.Prefix)
+		l.public = l.public || is4 && !isPrivate(s.Prefix)
 		links[s.Interface] = l
 	}
-	for i := range subnets {
-		s := &subnets[i]
-		l, rule, is6 := links[s.Interface], rules.covering(s.Prefix), s.Prefix.Addr().Is6()
-		switch {
-		case rule != nil:
-			s.Trusted, s.Why = !rule.Deny, "rule "+rule.Key()
-		case is6 && l.denied:
-			s.Why, denied = "its link has a denied IPv4 subnet", append(denied, s.Prefix)
-		case isPrivate(s.Prefix):
-			s.Trusted, s.Why = true, "private"
-		case is6 && l.private && !l.public:
-			s.Trusted, s.Why = true, "its link has a private subnet"
-		default:
-			s.Why = "public"
+	return links
+}
+
+// kindOf returns the kind of a subnet's clients before the operator's rules, and the reason.
+func (c *Clients) kindOf(s api.Subnet, l link) (Client, string) {
+	is6 := s.Prefix.Addr().Is6()
+	switch {
+	case is6 && l.denied: // a home's IPv6 prefix changes too often for a rule
+		return Denied, "its link has a denied IPv4 subnet"
+	case slices.Contains(c.Docker, s.Interface) && c.Settings.DockerSetUp:
+		return Container, "Docker's own network, after `runtime setup`"
+	case slices.Contains(c.Docker, s.Interface):
+		return Container, "Docker's own network"
+	case isPrivate(s.Prefix) && l.public && !c.Settings.Mixed:
+		return Neighbor, "its link has a public IPv4 address"
+	case isPrivate(s.Prefix):
+		return LAN, "private"
+	case is6 && l.private && !l.public:
+		return LAN, "its link has a private subnet"
+	}
+	return Neighbor, "public"
+}
+
+// paintSubnets paints the node's subnets and the LAN networks, and notes the verdict on each subnet.
+func (c *Clients) paintSubnets(p *painter, v *state.View, rules ruleList) {
+	links := linksOf(c.Subnets, rules)
+	var byKind [numClients][]netip.Prefix
+	for i := range c.Subnets {
+		s := &c.Subnets[i]
+		kind, why := c.kindOf(*s, links[s.Interface])
+		if rule := rules.covering(s.Prefix); rule != nil {
+			kind, why = Trusted, "rule "+rule.Key()
+			if rule.Deny {
+				kind = Denied
+			}
+		}
+		byKind[kind] = append(byKind[kind], s.Prefix)
+		s.Why = why
+		s.Trusted = Decide(kind, PrivateRoutes, c.Settings).Allowed
+		s.Routed = Decide(kind, Workloads, c.Settings).Allowed
+	}
+	for i := range v.Networks {
+		n := &v.Networks[i]
+		ranges := Set(n.Ranges(), n.Withheld()...).Prefixes()
+		if n.OnLAN() {
+			byKind[LAN] = append(byKind[LAN], ranges...)
+		} else if n.AddressesOnly {
+			byKind[Workload] = append(byKind[Workload], ranges...)
 		}
 	}
-	return denied
+	for _, kind := range []Client{Neighbor, LAN, Container, Workload, Denied} {
+		p.paint(kind, byKind[kind]...)
+	}
 }
 
 func isPrivate(p netip.Prefix) bool { return p.Addr().IsPrivate() && spec.Last(p).IsPrivate() }
-
-// covering returns the rule that decides on a whole subnet, or nil.
-func (rules ruleList) covering(p netip.Prefix) *state.TrustRule {
-	for i, r := range slices.Backward(rules) {
-		if word.Inside(p, r.Prefix) {
-			return &rules[i]
-		}
-	}
-	return nil
-}

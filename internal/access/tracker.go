@@ -20,10 +20,16 @@ const minAge = 100 * time.Millisecond
 type Tracker struct {
 	Node string
 	Read func() ([]Address, error) // see hostaddr.ListNamed
+	// IsDocker reports whether an interface is one of Docker's own bridges, and DockerSetUp returns Docker.SetUp.
+	// Nil: there is no Docker.
+	IsDocker    func(link string) bool
+	DockerSetUp func() bool
+	BGP         BGP
 
 	mu      sync.Mutex
 	read    time.Time
 	addrs   []Address
+	docker  Docker
 	view    *state.View
 	clients *Clients
 }
@@ -36,7 +42,7 @@ func (t *Tracker) For(v *state.View) *Clients {
 		t.refresh()
 	}
 	if c := v.Since(t.view); t.clients == nil || c.Trust || c.Networks || c.InNodes(state.NodeRest) {
-		t.clients = Derive(v, t.Node, t.addrs)
+		t.clients = Derive(v, Host{Node: t.Node, Addrs: t.addrs, Docker: t.docker, BGP: t.BGP})
 	}
 	t.view = v
 	return t.clients
@@ -50,7 +56,7 @@ func (t *Tracker) Refresh() {
 }
 
 // OnNewSubnet reads the host's addresses again for an unknown client, unless that has just happened. It reports
-// whether they have changed and the client is in one of the subnets.
+// whether the host has changed and the client is in one of the subnets.
 func (t *Tracker) OnNewSubnet(client netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,5 +70,15 @@ func (t *Tracker) refresh() {
 	t.read = time.Now()
 	if addrs, err := t.Read(); err == nil && !slices.Equal(addrs, t.addrs) { // after an error the last list stays
 		t.addrs, t.clients = addrs, nil
+	}
+	var docker Docker
+	for _, a := range t.addrs {
+		if t.IsDocker != nil && t.IsDocker(a.Interface) && !slices.Contains(docker.Bridges, a.Interface) {
+			docker.Bridges = append(docker.Bridges, a.Interface)
+		}
+	}
+	docker.SetUp = docker.Bridges != nil && t.DockerSetUp()
+	if docker.SetUp != t.docker.SetUp || !slices.Equal(docker.Bridges, t.docker.Bridges) {
+		t.docker, t.clients = docker, nil
 	}
 }

@@ -128,6 +128,8 @@ func (c *compiler) load(fields ...Field) {
 			c.add(&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseTransportHeader, Offset: 8, Len: 16})
 		case FieldOif:
 			c.add(&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: reg})
+		case FieldRouteOif:
+			c.add(&expr.Fib{Register: reg, ResultOIFNAME: true, FlagDADDR: true})
 		case FieldOrigDaddr: // [ ct load dst_ip => reg 1 , dir original ]
 			c.add(&expr.Ct{Key: [...]expr.CtKey{V4: expr.CtKeyDSTIP, V6: expr.CtKeyDSTIP6}[f.V],
 				Register: reg, Direction: 0})

@@ -59,6 +59,7 @@ const (
 	FieldDport
 	FieldIif
 	FieldOif
+	FieldRouteOif  // that the route to the destination has; for prerouting
 	FieldOrigDaddr // destination before translation
 	FieldOrigDport
 	FieldSlot
@@ -84,6 +85,7 @@ var (
 	Iif   = Field{ID: FieldIif}
 	Oif   = Field{ID: FieldOif}
 
+	RouteOif  = Field{ID: FieldRouteOif}
 	OrigDport = Field{ID: FieldOrigDport}
 	Priority  = Field{ID: FieldPriority}
 
@@ -116,14 +118,15 @@ func (f Field) String() string {
 		return fmt.Sprintf("jhash %s saddr mod %d seed 0x%x", h, f.Mod, uint32(hashSeed))
 	}
 	return [...]string{FieldProto: "meta l4proto", FieldSport: "th sport", FieldDport: "th dport", FieldIif: "iifname",
-		FieldOif: "oifname", FieldOrigDport: "ct original proto-dst", FieldPriority: "meta priority",
+		FieldOif: "oifname", FieldRouteOif: "fib daddr oifname",
+		FieldOrigDport: "ct original proto-dst", FieldPriority: "meta priority",
 		FieldKind: "meta iifkind", FieldEther: "ether saddr", FieldEtherDaddr: "ether daddr", FieldArpEther: "arp saddr ether",
 		FieldArpAddr: "arp saddr ip", FieldArpTarget: "arp daddr ip", FieldSource6: "@nh,64,128", FieldTarget6: "@th,64,128"}[f.ID]
 }
 
 func (f Field) size() int {
 	switch f.ID {
-	case FieldIif, FieldOif, FieldKind, FieldSource6, FieldTarget6:
+	case FieldIif, FieldOif, FieldRouteOif, FieldKind, FieldSource6, FieldTarget6:
 		return 16
 	case FieldEther, FieldEtherDaddr, FieldArpEther:
 		return 8

@@ -152,7 +152,7 @@ func (p *pruner) alwaysPasses(s Stmt, before Rule) bool {
 	case While:
 		return true
 	case MatchSet:
-		mayLack := func(f Field) bool { return f != Iif && f != Oif && !before.readsHeader(f) }
+		mayLack := func(f Field) bool { return f != Iif && f != Oif && f != RouteOif && !before.readsHeader(f) }
 		return p.isEmpty(s.Set) && !slices.ContainsFunc(s.Fields, mayLack)
 	}
 	return false

@@ -364,6 +364,8 @@ func (t *tracer) lookup(name string, fields []Field) (Elem, bool) {
 			k = k.Ifname(t.p.In)
 		case FieldOif:
 			k = k.Ifname(t.out)
+		case FieldRouteOif:
+			k = k.Ifname(t.device(t.p.Dst))
 		case FieldOrigDport:
 			k = k.Port(t.orig.Port())
 		case FieldSlot:

@@ -44,7 +44,8 @@ func (c *cluster) keepPins() {
 
 func (c *cluster) boundary() *boundary.Boundary {
 	return &boundary.Boundary{Env: c.Env.Env, Clients: func(v *state.View) *access.Clients {
-		return access.Derive(v, c.Config.Node.Name, []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("10.19.0.5/16")}})
+		return access.Derive(v, access.Host{Node: c.Config.Node.Name,
+			Addrs: []access.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("10.19.0.5/16")}}})
 	}}
 }
 

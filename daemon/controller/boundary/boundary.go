@@ -4,12 +4,12 @@ package boundary
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"nodenet/api"
 	"nodenet/internal/access"
 	"nodenet/internal/controller"
-	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -18,14 +18,18 @@ import (
 type Boundary struct {
 	controller.Env
 	Clients func(*state.View) *access.Clients
+	// Refused returns the nearby clients whose packets the kernel has dropped.
+	Refused func() ([]netip.Addr, error)
+
+	refusals refusals
 }
 
-// Initial returns the record that a new cluster begins with.
+// Initial returns the records that a new cluster begins with.
 func Initial(sn *state.Snapshot) []state.Op {
 	if _, exists := sn.Get(state.TrustModeID); exists {
 		return nil
 	}
-	return putMode(state.TrustMode{Closed: true, Initial: true})
+	return append(putMode(state.TrustMode{Closed: true, Initial: true}), putDefaults(state.TrustDefaults{}))
 }
 
 func putMode(m state.TrustMode) []state.Op {
@@ -53,7 +57,13 @@ func renamed(v *state.View, r state.TrustRule) state.TrustRule {
 
 // SetMode closes or opens the cluster.
 func (c *Boundary) SetMode(ctx context.Context, m api.TrustMode) (*api.Trust, error) {
-	return c.change(ctx, func(*state.Snapshot) ([]state.Op, error) { return putMode(state.TrustMode{Closed: !m.Open}), nil })
+	return c.change(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		ops := putMode(state.TrustMode{Closed: !m.Open})
+		if !m.Open {
+			ops = append(ops, endEstablished(sn.View())...)
+		}
+		return ops, nil
+	})
 }
 
 // Add stores a rule, in place of one with the same prefix and node.
@@ -100,7 +110,7 @@ func removeOps(v *state.View, key string) (ops []state.Op) {
 func (c *Boundary) Remove(ctx context.Context, key string) error {
 	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		if ops := removeOps(sn.View(), key); ops != nil {
-			return ops, nil
+			return append(ops, endEstablished(sn.View())...), nil
 		}
 		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindTrustRule, Key: key}) {
 			return nil, api.Errorf(api.CodeNotFound, "no rule %s: `nodectl trust ls` lists the rules, and "+
@@ -115,26 +125,4 @@ func (c *Boundary) change(ctx context.Context, ops func(*state.Snapshot) ([]stat
 		return nil, err
 	}
 	return c.Show(ctx)
-}
-
-var clusterOpen = health.Warning("cluster-open")
-
-// Status returns the line of `status` about a cluster that is open without an operator's decision.
-func (c *Boundary) Status(v *state.View) (s health.Report) {
-	if v.Trust.Chosen || !c.IsDeclared() || !c.IsSynced() {
-		return s
-	}
-	var routes []string
-	for _, r := range v.Ingress {
-		if r.LocalUse() && !r.Private && !r.Public {
-			routes = append(routes, r.Key())
-		}
-	}
-	text := "the cluster is open: any client with a route reaches its workloads, and public subnets get its DNS"
-	if routes != nil {
-		text += "; public routes with local-use names: " + word.List(routes, 3)
-	}
-	fix := "run `nodectl trust close`; `nodectl exposure` shows who has access, and `nodectl trust open` keeps it so"
-	s.Add(clusterOpen, "", text, fix)
-	return s
 }

@@ -86,7 +86,7 @@ func TestWhoIsAGuest(t *testing.T) {
 		if c.rule != "" {
 			v.Trust.Rules = []state.TrustRule{{Prefix: netip.MustParsePrefix(c.rule[1:]), Deny: c.rule[0] == '-'}}
 		}
-		clients, a, got := access.Derive(&v, "node1", addrs), netip.MustParseAddr("10.2.0.8"), ""
+		clients, a, got := access.Derive(&v, access.Host{Node: "node1", Addrs: addrs}), netip.MustParseAddr("10.2.0.8"), ""
 		if clients.GuestOf(a) == "lan" {
 			got += " guest"
 		}

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -106,6 +107,10 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 			}
 			k.Differs = k.Allowed != allowed
 		}
+		if k.Untrusted && string(id) == r.Ingress.Node && !isPublished(c.Store.Snapshot(), dst, proto) {
+			r.Allowed = false
+			r.Trust = cmp.Or(k.Reason, "no rule trusts it") // a node of the baseline gives no reason
+		}
 		r.Differs = r.Differs || k.Differs
 		r.Kernel = append(r.Kernel, k)
 	}
@@ -115,6 +120,37 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 		}
 	}
 	return r
+}
+
+// isPublished reports whether a workload's port is the target of a published port, a node port or an external address.
+func isPublished(sn *state.Snapshot, dst netip.AddrPort, proto uint8) bool {
+	e := sn.View().WorkloadAt(dst.Addr())
+	if e == nil {
+		return false
+	}
+	leadsThere := func(a netip.Addr, protocol string, first, more uint16) bool {
+		return slices.Contains(e.Addrs, a) && word.ProtocolNumber(protocol) == proto && dst.Port()-first <= more
+	}
+	for _, p := range state.All[spec.Publish](sn) {
+		target := p.Target
+		if w := sn.View().Workload(p.Workload); w != nil && len(w.Addrs) > 0 {
+			target = w.Addrs[0]
+		}
+		if leadsThere(target, p.Protocol, p.Port, p.LastPort()-p.HostPort) {
+			return true
+		}
+	}
+	for s := range sn.View().Services() {
+		for _, b := range s.Backends {
+			for i, target := range b.Targets {
+				p := &s.Ports[i]
+				if (p.NodePort != 0 || len(s.Addresses) > 0) && leadsThere(b.Addr, p.Protocol, target, max(p.Port, p.Last)-p.Port) {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // policyKernel asks a node to trace a connection through the rules in its kernel.

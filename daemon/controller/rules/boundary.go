@@ -6,19 +6,21 @@ import (
 
 	"nodenet/internal/access"
 	"nodenet/internal/state"
-	"nodenet/lb"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
-// boundary describes the host's clients and LANs to the balancer.
-func boundary(v *state.View, h *Host) lb.Boundary {
+// boundary turns the verdicts of package access into the data of the packet rules.
+func boundary(v *state.View, h *Host) filter.Boundary {
 	c := h.Clients
 	if c == nil {
-		return lb.Boundary{}
+		return filter.Boundary{}
 	}
-	b := lb.Boundary{Trusted: c.Forwarded, AtEdges: c.AtEdges, Underlay: h.Local.UnderlayDev,
-		LANs: slices.Clone(access.Private), Guests: guestLANs(v, h)}
+	nics := nicsOf(v, h)
+	b := filter.Boundary{Underlay: h.Local.UnderlayDev, Containers: c.Docker, Guests: guestLANs(v, h),
+		Transit: transit(v, h, nics), Tunnels: tunnels(v, h)}
+	addClients(&b, v, h)
 	for i := range v.Networks {
 		n := &v.Networks[i]
 		if n.Overlay == spec.OverlayRoutes || n.Overlay == spec.OverlayAuto || n.Phase == state.PhaseCarry {
@@ -32,16 +34,18 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 	for _, a := range c.Own {
 		b.Host = append(b.Host, access.Single(a))
 	}
-	nics := nicsOf(v, h)
 	for _, s := range c.Subnets {
-		b.Host, b.LANs = append(b.Host, s.Prefix), append(b.LANs, s.Prefix)
+		b.Host = append(b.Host, s.Prefix)
 		if _, attached := h.Local.Devices[s.Interface]; attached {
 			b.Routes = append(b.Routes, nft.Route{Device: s.Interface, Prefix: s.Prefix})
+		}
+		if slices.Contains(c.Docker, s.Interface) {
+			b.OfContainers = append(b.OfContainers, s.Prefix)
 		}
 		switch {
 		case !slices.Contains(c.Edges, s.Interface):
 			b.Inner = append(b.Inner, s.Prefix)
-		case s.Interface == b.Underlay || slices.ContainsFunc(nics, func(n nic) bool { return n.name == s.Interface }):
+		case s.Interface == b.Underlay || slices.Contains(namesOf(nics), s.Interface):
 			b.Edges = append(b.Edges, s.Interface) // a VPN vouches for its source addresses
 		}
 	}
@@ -49,29 +53,74 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		b.Routes = append(b.Routes, nft.Route{Device: b.Underlay, Prefix: netip.PrefixFrom(all, 0)})
 	}
-	for _, in := range nics {
-		for _, out := range nics {
-			crossing := lb.Crossing{In: in.name, Out: out.name}
-			switch {
-			case in.name == out.name || in.joins(out):
-			case len(in.networks) > 0 && len(out.networks) > 0 && !in.routed && !out.routed:
-				b.Apart = append(b.Apart, crossing)
-			default:
-				for _, version := range nft.Versions {
-					if v.Trust.Closed && !h.Router[version] || slices.Contains(c.Denied, in.name) {
-						b.NoTransit[version] = append(b.NoTransit[version], crossing)
-					}
-				}
-			}
-		}
-	}
 	return b
 }
 
-// lanAddrs returns lb.Boundary.Remote and OffEdges. b has its edges and inner subnets.
-func lanAddrs(v *state.View, c *access.Clients, b *lb.Boundary) (remote, offEdges []netip.Prefix) {
+// addClients sets the fields that say who reaches workloads and VIPs.
+func addClients(b *filter.Boundary, v *state.View, h *Host) {
+	c := h.Clients
+	// Another chain keeps workloads in their internal network.
+	trusted := access.Set(slices.Concat(c.Allowed(access.LANAddresses).Prefixes(), c.Internal))
+	if access.IsEveryone(trusted) {
+		return
+	}
+	b.Trusted = trusted.Prefixes()
+	b.AtEdges = c.AtEdges
+	b.Reported = c.Nearby().Prefixes()
+	if v.Trust.KeepEstablished {
+		b.Established = c.BeforeUpgrade().Allowed(access.Workloads).Prefixes()
+	}
+
+	limited := access.Set(c.Allowed(access.LANAddresses).Prefixes(), c.Allowed(access.Workloads).Prefixes()...).Prefixes()
+	if len(limited) == 0 {
+		return
+	}
+	ungranted := func(d access.Destination, to []netip.Prefix) {
+		from := access.Set(limited, c.Granted(d).Prefixes()...)
+		b.Ungranted = append(b.Ungranted, filter.Pair{From: from.Prefixes(), To: to})
+	}
+	resolvers := []netip.Prefix{access.Single(h.Local.Resolver), access.Single(h.Local.Resolver6)}
+	b.Ungranted = []filter.Pair{{To: resolvers}} // the DNS server judges these clients
+	for i := range v.Networks {
+		if n := &v.Networks[i]; !n.OnLAN() {
+			ungranted(access.Destination{Network: &n.Network}, n.Ranges())
+		}
+	}
+	ungranted(access.Destination{VIP: true},
+		append([]netip.Prefix{h.Local.ServiceRange, h.Local.ServiceRange6}, v.OtherServiceRanges()...))
+	if v.Encryption.Phase != state.PhaseOff {
+		ungranted(access.Destination{}, []netip.Prefix{state.AliasRange, state.AliasRange6})
+	}
+	b.ByBackend = c.ByBackend().Prefixes()
+}
+
+// tunnels returns the networks' VXLANs, with their senders besides the nodes. The members of a group are known only by
+// their link, and send to this node's own address once they have learned it.
+func tunnels(v *state.View, h *Host) (list []filter.Tunnel) {
+	for i := range v.Networks {
+		n := &v.Networks[i]
+		if n.Local() || !n.Encapsulates() {
+			continue
+		}
+		t := filter.Tunnel{Port: n.TunnelPort(), VNI: n.TunnelID, Group: n.Group}
+		for _, a := range n.Remotes {
+			t.Senders = append(t.Senders, access.Single(a))
+		}
+		if n.Group.IsValid() {
+			t.Senders = slices.Concat(t.Senders, h.Local.OnLink, h.Clients.OfKind(access.Trusted).Prefixes())
+		}
+		same := func(o filter.Tunnel) bool { return o.Port == t.Port && o.VNI == t.VNI }
+		if !slices.ContainsFunc(list, same) { // the overlay reports the clash
+			list = append(list, t)
+		}
+	}
+	return list
+}
+
+// lanAddrs returns filter.Boundary.Remote and OffEdges. b has its edges and inner subnets.
+func lanAddrs(v *state.View, c *access.Clients, b *filter.Boundary) (remote, offEdges []netip.Prefix) {
 	self, spans := v.NodeByID(v.Self), v.SpansSites()
-	if self == nil || c.Forwarded == nil || !spans && len(c.Edges) == 0 {
+	if self == nil || b.Trusted == nil || !spans && len(c.Edges) == 0 {
 		return nil, b.Inner // untrusted clients arrive only by the routes of the site's own routers
 	}
 	var attracted []netip.Prefix
@@ -99,7 +148,7 @@ func lanAddrs(v *state.View, c *access.Clients, b *lb.Boundary) (remote, offEdge
 	return remote, slices.Concat(b.Inner, access.Set(access.OfSites, here...).Prefixes())
 }
 
-func guestLANs(v *state.View, h *Host) (out lb.GuestLANs) {
+func guestLANs(v *state.View, h *Host) (out filter.GuestLANs) {
 	for _, g := range h.Clients.Guests {
 		if g.Bridge != "" && g.Bridge != h.Local.UnderlayDev {
 			out.Bridges, out.Subnets = append(out.Bridges, g.Bridge), append(out.Subnets, g.Subnets...)
@@ -115,58 +164,4 @@ func guestLANs(v *state.View, h *Host) (out lb.GuestLANs) {
 		}
 	}
 	return out
-}
-
-// nic is an Ethernet interface with other machines behind it. Bridges of containers and VMs are none.
-type nic struct {
-	name     string
-	networks []*state.NetworkView // on its LAN
-	routed   bool                 // the host is that LAN's router by its own settings, so its own firewall decides
-}
-
-func nicsOf(v *state.View, h *Host) (nics []nic) {
-	var names []string
-	for _, s := range h.Clients.Subnets {
-		names = append(names, s.Interface)
-	}
-	for i := range v.Networks {
-		if v.Networks[i].OnLAN() {
-			names = append(names, v.Networks[i].BridgeName())
-		}
-	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		n, device := nic{name: name}, h.Local.Devices[name]
-		for i := range v.Networks {
-			nw := &v.Networks[i]
-			tagged := nw.HostBridge() && nw.VLAN != 0 // its packets reach IP by a VLAN interface
-			if nw.OnLAN() && (nw.BridgeName() == name && !tagged ||
-				slices.ContainsFunc(device.Addrs, func(p netip.Prefix) bool { return nw.Has(p.Addr()) })) {
-				n.networks = append(n.networks, nw)
-				n.routed = n.routed || h.Router[nft.V4] && slices.Contains(h.Clients.Own, nw.Gateway)
-			}
-		}
-		reached := func(p netip.Prefix) bool {
-			// Providers assign single addresses with an on-link gateway. So do CNI plugins, on the host's end of a veth.
-			a := p.Addr()
-			provided := p.IsSingleIP() && a.IsGlobalUnicast() && (device.Physical || !device.Bridge && a.Is4() && !state.OfSite(a))
-			return provided || slices.Contains(h.Local.Reachable, a)
-		}
-		if n.networks != nil || device.MAC != "" && slices.ContainsFunc(device.Addrs, reached) {
-			nics = append(nics, n)
-		}
-	}
-	return nics
-}
-
-// joins reports whether two interfaces are on one network, or on peers.
-func (n nic) joins(o nic) bool {
-	for _, a := range n.networks {
-		for _, b := range o.networks {
-			if a == b || slices.Contains(a.Peers, b.Name) || slices.Contains(b.Peers, a.Name) {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -9,6 +9,7 @@ import (
 	"nodenet/internal/access"
 	"nodenet/internal/state"
 	"nodenet/lb"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
@@ -64,7 +65,7 @@ func siteRules(nodes []state.NodeView, deny, external string) (nft.Ruleset, *acc
 	for _, p := range eth0.Addrs {
 		addrs = append(addrs, access.Address{Interface: "eth0", Prefix: p})
 	}
-	h := Host{Plan: new(overlay.Plan), Clients: access.Derive(v, self.Name, addrs)}
+	h := Host{Plan: new(overlay.Plan), Clients: access.Derive(v, access.Host{Node: self.Name, Addrs: addrs})}
 	h.Local.UnderlayDev = "eth0"
 	h.Local.Devices = map[string]host.Device{"eth0": eth0}
 	return lb.Derive(v, lb.Local{Self: self.ID, NodeAddrs: self.HostAddrs(), Links: []string{"nv-pods"}, DeviceLink: "nw-cluster",
@@ -97,7 +98,7 @@ func TestAddressesOfOtherSites(t *testing.T) {
 		rs, clients := siteRules(nodes, tt.deny, atHome+routed+public+tt.own)
 		for text := range strings.FieldsSeq(tt.clients + " 32.0.0.1 2001:db8:ff::7") {
 			from := netip.MustParseAddr(text)
-			if clients.Contains(from) {
+			if clients.Allows(from, access.LANAddresses) {
 				t.Errorf("%s: %s is trusted", name, from)
 			}
 			for to := range strings.FieldsSeq(atHome + routed + aliases + public + tt.own) {
@@ -131,11 +132,12 @@ func TestSingleAddresses(t *testing.T) {
 	} {
 		first, second := netip.MustParsePrefix("203.0.113.7/32"), netip.MustParsePrefix(tt.addr)
 		h := Host{Plan: new(overlay.Plan),
-			Clients: access.Derive(v, "self", []access.Address{{Interface: "eth0", Prefix: first}, {Interface: "eth1", Prefix: second}})}
+			Clients: access.Derive(v, access.Host{Addrs: []access.Address{{Interface: "eth0", Prefix: first},
+				{Interface: "eth1", Prefix: second}}})}
 		h.Local.Reachable = []netip.Addr{first.Addr()}
 		h.Local.Devices = map[string]host.Device{"eth0": {MAC: "02:00:00:00:00:01", Addrs: []netip.Prefix{first}},
 			"eth1": {MAC: "02:00:00:00:00:02", Addrs: []netip.Prefix{second}, Physical: tt.physical}}
-		if got := boundary(v, &h).NoTransit[nft.V4]; slices.Contains(got, lb.Crossing{In: "eth0", Out: "eth1"}) != tt.apart {
+		if got := boundary(v, &h).Transit.Denied[nft.V4]; slices.Contains(got, filter.Crossing{In: "eth0", Out: "eth1"}) != tt.apart {
 			t.Errorf("%s: no transit for %v, want it between the two: %t", name, got, tt.apart)
 		}
 	}

@@ -17,15 +17,14 @@ import (
 
 // Host is what the balancer needs to know of this host besides the view.
 type Host struct {
-	Local    overlay.Local
-	Plan     *overlay.Plan
-	Addrs    []netip.Addr      // of all interfaces
-	Overlaps []overlay.Overlap // of the host's routes with our ranges
-	Guests   []overlay.Guest
-	Reserved []spec.Reservation
-	Clients  *access.Clients
-	// Router is set for an IP version that the host would forward without nodenet.
-	Router            [len(nft.Versions)]bool
+	Local             overlay.Local
+	Plan              *overlay.Plan
+	Addrs             []netip.Addr      // of all interfaces
+	Overlaps          []overlay.Overlap // of the host's routes with our ranges
+	Guests            []overlay.Guest
+	Reserved          []spec.Reservation
+	Clients           *access.Clients
+	Router            [len(nft.Versions)]overlay.Router
 	Stale, Unrecorded bool // see lb.Local
 	BesideKubernetes  bool // see lb.Local
 	KeptPorts         []spec.Port

@@ -5,7 +5,10 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/access"
+	"nodenet/internal/state"
 	"nodenet/lb"
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 )
 
@@ -17,10 +20,11 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 		return k, err
 	}
 	p := nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: proto, Sport: 40000, Dport: dst.Port()}
-	k.Untrusted = slices.Contains(nft.Trace(rs, p).Path, lb.UntrustedChain)
+	view := c.Store.Snapshot().View()
+	k.Untrusted, k.Reason = refusal(view, c.Clients(view), src, dst.Addr())
 	// Policies also judge untrusted clients, which come by a published port.
 	inet := rs.Table("inet")
-	inet.Chains = slices.DeleteFunc(inet.Chains, func(c nft.Chain) bool { return c.Name == lb.BoundaryChain })
+	inet.Chains = slices.DeleteFunc(inet.Chains, func(c nft.Chain) bool { return c.Name == filter.Chain })
 	v := nft.Trace(rs, p)
 	k.Allowed = v.Action == "accept"
 	if !k.Allowed && len(v.Path) > 0 {
@@ -32,4 +36,20 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 		}
 	}
 	return k, nil
+}
+
+// refusal reports whether the boundary drops a client's packets to a workload's own address, and why.
+func refusal(v *state.View, clients *access.Clients, src, dst netip.Addr) (refused bool, reason string) {
+	i := slices.IndexFunc(v.Networks, func(n state.NetworkView) bool { return n.Has(dst) })
+	if i < 0 || v.Networks[i].OnLAN() || v.Networks[i].Internal { // isolation is part of the policy's result
+		return false, ""
+	}
+	if e := v.WorkloadAt(src); e != nil && !e.Lease || clients.Kind(src) == access.Confined {
+		return false, ""
+	}
+	verdict := clients.Routed(src, access.Destination{Network: &v.Networks[i].Network})
+	if verdict.Allowed {
+		return false, ""
+	}
+	return true, verdict.Reason
 }

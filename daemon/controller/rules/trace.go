@@ -10,7 +10,9 @@ import (
 	"strconv"
 
 	"nodenet/api"
+	"nodenet/internal/access"
 	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
@@ -19,8 +21,10 @@ import (
 // Options of Rules.
 type Options struct {
 	controller.Env
-	LB  Balancer
-	Dir string // state directory
+	LB Balancer
+	// Clients returns the clients of this node.
+	Clients func(*state.View) *access.Clients
+	Dir     string // state directory
 }
 
 // Balancer has the rules in the kernel; see lb.LB.

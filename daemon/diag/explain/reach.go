@@ -256,14 +256,15 @@ func (in *inquiry) checkPolicy(ctx context.Context, d destination, src netip.Add
 			direction, other, port, in.Protocol), "the %s of %s is limited by %s, and no rule allows this", direction,
 			s.Endpoint, some(s.Isolated))
 	}
+	untrusted := slices.IndexFunc(r.Kernel, func(k api.PolicyKernel) bool { return k.Untrusted })
 	switch {
 	case r.Networks != "" && d.entry == nil && !in.client.outside.IsValid():
 		in.add(fail("network", "put both into one network, or make their networks peers", "%s", r.Networks))
 	case r.Networks != "" && d.entry == nil && d.service == nil:
 		in.add(fail("network", "publish a port of the workload", "%s", r.Networks))
-	case d.entry == nil && d.service == nil && slices.ContainsFunc(r.Kernel, func(k api.PolicyKernel) bool { return k.Untrusted }):
+	case d.entry == nil && d.service == nil && untrusted >= 0:
 		in.add(fail("trust", "publish a port, or run `nodectl trust add "+r.From.String()+"`",
-			"%s is not a trusted client of the workload's node", r.From))
+			"%s is not a trusted client of the workload's node: %s", r.From, cmp.Or(r.Kernel[untrusted].Reason, "no rule trusts it")))
 	case !r.Egress.Allowed:
 		in.add(denies(r.Egress, "egress", cmp.Or(r.Ingress.Endpoint, to.Addr().String())))
 	case !r.Ingress.Allowed:

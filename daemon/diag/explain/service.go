@@ -12,7 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/diag/findings"
-	"nodenet/lb"
+	"nodenet/lb/filter"
 )
 
 // maxFrontends bounds how many addresses and ports of a service are looked up in the rules.
@@ -129,7 +129,7 @@ func (x *Explainer) frontend(ctx context.Context, from netip.Addr, f frontend, b
 	case err != nil:
 		c.Status, c.Detail = api.CheckSkip, c.Detail+": "+err.Error()
 		return c, target
-	case slices.Contains(tr.Chains, lb.UntrustedChain):
+	case slices.Contains(tr.Chains, filter.UntrustedChain):
 		return fail(c.Name, "use a node port or an external address, or run `nodectl trust add "+from.String()+"`",
 			"%s: this node does not trust %s", c.Detail, from), target
 	case tr.Action != "accept":

@@ -71,7 +71,7 @@ func (n *Node) sources() (list []source) {
 	for i := range list {
 		s := &list[i]
 		s.client = n.sample(s.Prefix, list)
-		s.Trusted = n.Clients.Contains(s.client)
+		s.Trusted = n.Clients.Allows(s.client, access.PrivateRoutes)
 	}
 	list = slices.DeleteFunc(list, func(s source) bool { return !s.client.IsValid() })
 	for _, d := range n.View.Devices {
@@ -215,7 +215,7 @@ func (n *Node) selected(list []source, text string) []source {
 // single returns the source for one client.
 func (n *Node) single(kind string, a netip.Addr, in string) source {
 	return source{client: a, in: in,
-		ExposureSource: api.ExposureSource{Kind: kind, Name: in, Prefix: access.Single(a), Trusted: n.Clients.Contains(a)}}
+		ExposureSource: api.ExposureSource{Kind: kind, Name: in, Prefix: access.Single(a), Trusted: n.Clients.Allows(a, access.PrivateRoutes)}}
 }
 
 // onEachLink returns a source for a client on each interface that leads to other machines.

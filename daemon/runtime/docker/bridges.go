@@ -17,8 +17,10 @@ import (
 // Bridges are the interfaces of Docker's bridge networks, as its API names them. They are saved, because at boot
 // containers run before the API responds. It is safe for concurrent use.
 type Bridges struct {
-	file  string
-	names atomic.Pointer[[]string] // nil: Docker has never responded
+	file string
+	// Listed is called after each response of Docker, whose settings may have changed too. It must not block.
+	Listed func()
+	names  atomic.Pointer[[]string] // nil: Docker has never responded
 }
 
 // LoadBridges returns those that were saved in a state directory. Docker's next response replaces a damaged file.
@@ -44,6 +46,9 @@ func (b *Bridges) Has(link string) bool {
 	return defaultBridge().MatchString(link)
 }
 
+// MayBe is Has, but also counts a default name that Docker has yet to list.
+func (b *Bridges) MayBe(link string) bool { return b.Has(link) || defaultBridge().MatchString(link) }
+
 // set takes Docker's list of networks. b may be nil.
 func (b *Bridges) set(networks []dockerNetwork) error {
 	if b == nil {
@@ -56,6 +61,9 @@ func (b *Bridges) set(networks []dockerNetwork) error {
 		}
 	}
 	slices.Sort(names)
+	if b.Listed != nil {
+		defer b.Listed()
+	}
 	if before := b.names.Swap(&names); before != nil && slices.Equal(*before, names) {
 		return nil
 	}

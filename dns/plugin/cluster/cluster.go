@@ -170,7 +170,7 @@ func (c *Cluster) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 		q.Explain(wire.ExtendedErrorCodeNotReady, "no cluster data yet")
 		return plugin.Refusal(wire.RcodeServerFailure), nil
 	}
-	if q.Guest != "" && !z.shows(q.Guest, q.Name) {
+	if q.Guest != "" && !z.shows(q.Guest, q.Name) || q.NoCluster && c.isOfCluster(z, q.Name) {
 		return c.hide(ctx, q, z, next)
 	}
 	a, ok := z.lookup(q.Name, q.Type)

@@ -103,6 +103,11 @@ func (z *zone) shows(guest, name string) bool {
 	return l != nil && l.network == guest
 }
 
+// isOfCluster reports whether a name is in the cluster's zone, or is the reverse name of an address on no LAN.
+func (c *Cluster) isOfCluster(z *zone, name string) bool {
+	return z.lanOf(name) == nil && (c.opt.forward.Match(name) != "" || plugin.IsReverse(name))
+}
+
 // hide responds to a guest as if the zone had no record of the name.
 func (c *Cluster) hide(ctx context.Context, q *plugin.Query, z *zone, next plugin.Handler) (*wire.Msg, error) {
 	if l := z.lanOf(q.Name); l != nil && l.local || c.opt.forward.Match(q.Name) != "" && !c.fall.Passes(q.Name) {

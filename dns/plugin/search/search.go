@@ -131,7 +131,7 @@ func (p *Search) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler
 		return next(ctx, q)
 	}
 	ns, search := clients.Namespace(q.Client.Addr())
-	if !search {
+	if !search || q.NoCluster {
 		return next(ctx, q)
 	}
 	if q.Guest != "" { // it sees only the zone of its LAN

@@ -126,7 +126,7 @@ func (c *cluster) allowed(what string, before, now int) bool {
 	case "vip records": // a service of labels keeps its address for ten minutes
 		return now <= 2*slots+1
 	case "sealed records", "encryption records", "device-range records", "trust-mode records", "horizon records",
-		"publish-mode records":
+		"trust-defaults records", "publish-mode records":
 		return now <= 1 // one for the cluster, from its first use
 	case "released records": // one for each address that a workload had in the last day, up to ipam's limit for a node
 		return now <= 4096*c.size

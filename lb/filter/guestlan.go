@@ -1,7 +1,8 @@
-package lb
+package filter
 
 import (
 	"net/netip"
+	"slices"
 
 	"nodenet/lb/nft"
 )
@@ -19,31 +20,27 @@ func (g *GuestLANs) sets() []nft.Set {
 	for _, b := range g.Bridges {
 		switched = append(switched, Crossing{b, b})
 	}
-	out := []nft.Set{nft.SetOf("guestlans", []nft.Kind{nft.KindIfname}, g.Bridges, nft.Key(nil).Ifname),
-		crossings("guestswitched", switched)}
-	for _, v := range nft.Versions {
-		out = append(out, intervals(v, "guestsubnets", maximal(g.Subnets)), intervals(v, "landns", maximal(g.DNS)))
-	}
-	return out
+	return slices.Concat([]nft.Set{links("guestlans", g.Bridges...), Crossings("guestswitched", switched)},
+		addresses("guestsubnets", g.Subnets), addresses("landns", g.DNS))
 }
 
 var fromGuestLAN = nft.In("guestlans", nft.Iif)
 
-// forward returns the rules for forwarded packets. They leave alone what br_netfilter shows of the LAN's own traffic.
-func (g *GuestLANs) forward() []nft.Rule {
+// Forward returns the rules for forwarded packets. They leave alone what br_netfilter shows of the LAN's own traffic.
+func (g *GuestLANs) Forward() []nft.Rule {
 	if len(g.Bridges) == 0 {
 		return nil
 	}
 	return []nft.Rule{{fromGuestLAN, nft.NotIn("guestswitched", nft.Iif, nft.Oif), nft.Jump("guest")}}
 }
 
-// input returns the rules for packets to the host.
-func (g *GuestLANs) input() (rules []nft.Rule) {
+// Input returns the rules for packets to the host.
+func (g *GuestLANs) Input() (rules []nft.Rule) {
 	if len(g.Bridges) > 0 {
 		rules = append(rules, nft.Rule{fromGuestLAN, nft.Jump("guest")})
 	}
 	// An IPv6 `dns_address` is local, so every program that listens on all addresses would be reachable there.
-	if len(ofVersion(g.DNS, nft.V6)) > 0 {
+	if slices.ContainsFunc(g.DNS, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
 		rules = append(rules, nft.Rule{nft.In("landns6", nft.V6.Daddr()), inL4, nft.Jump("dns_only")})
 	}
 	return rules
