@@ -63,6 +63,8 @@ func refuse(reason string) Verdict { return Verdict{Reason: reason} }
 // Decide says whether a kind of client reaches a kind of target.
 func Decide(c Client, t Target, s Settings) Verdict {
 	switch {
+	case t >= numTargets:
+		return refuse("the target is unknown")
 	case c == Node:
 		return allow("it is a node")
 	case t == Tunnel:

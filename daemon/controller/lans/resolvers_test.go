@@ -93,7 +93,7 @@ func TestWhoIsAGuest(t *testing.T) {
 		if len(clients.Guests) > 0 && clients.Guests[0].Bridge == "nn-lan" {
 			got += " closed"
 		}
-		if clients.Contains(a) {
+		if clients.Allows(a, access.ClusterNames) {
 			got += " trusted"
 		}
 		if got != " "+c.want {
