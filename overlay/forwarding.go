@@ -33,7 +33,7 @@ func ForwardingOf(stateDir string) (v4, v6 Forwarding, _ error) {
 func forwardingBy(path string, changes map[string]sysctlChange) Forwarding {
 	turnedOn := changes[path].Set == "1"
 	shared := changes[path].Kept != "" || path == host.Forwarding4 && !turnedOn && changes[host.DefaultForwarding4].Set == "1"
-	if shared && isOn(leftToOthers[path]) {
+	if shared && setByOthers(path) {
 		return Forwarding{Configured: true}
 	}
 	return Forwarding{TurnedOn: turnedOn || shared, Configured: host.Configured(path) == "1"}

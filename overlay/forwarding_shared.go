@@ -8,14 +8,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/overlay/host"
 )
 
 // At boot nodenet starts before Docker, libvirt and most scripts. If it enabled forwarding in their place, Docker would
-// not set its policy FORWARD DROP, and nodenet could not tell that the host is meant to route. So on a host with such a
-// program, nodenet forwards without the sysctl that the program tests and sets:
+// not set its policy FORWARD DROP, and nodenet could not tell that the host is meant to route. Such a program may
+// come at any time, so nodenet forwards without the sysctl that the program tests and sets:
 //
 //	        nodenet sets                           and leaves at 0
 //	IPv4    conf/default and each link's switch    ip_forward
@@ -29,7 +30,7 @@ var leftToOthers = map[string]string{
 
 // forwardingUse is an entry of forwarding.json. Unlike those of sysctl.json, it holds for all boots.
 type forwardingUse struct {
-	// Shared means that another program enables forwarding.
+	// Shared means that nodenet leaves the sysctl to other programs.
 	Shared bool `json:"shared,omitempty"`
 	// Without are the links that had an address at the installation, while forwarding was off.
 	Without []string `json:"without,omitempty"`
@@ -40,32 +41,34 @@ func forwardingUses(dir string) former[forwardingUse] {
 }
 
 // noteForwardingUse updates that file when the daemon starts, before sysctl.json loses the entries of earlier boots.
-// It returns the switches that another program has yet to set.
-func noteForwardingUse(dir string) (awaited []string, _ error) {
+// It returns the switches that are left to other programs.
+func noteForwardingUse(dir string) (shared []string, _ error) {
 	uses, errUses := forwardingUses(dir).load()
 	earlier, errEarlier := sysctlsIn(dir).load()
 	changes, errChanges := sysctlsIn(dir).current()
 	if err := errors.Join(errUses, errEarlier, errChanges); err != nil {
 		return nil, err
 	}
-	for path, signal := range leftToOthers {
+	for path := range leftToOthers {
 		use, known := uses[path]
-		// An upgraded host may depend on having booted without Docker's policy.
-		firstStart := !known && earlier[path].Set == ""
+		// Unless the switch is shared, an earlier release has set it.
+		upgraded := earlier[path].Set != "" || known && path == host.Forwarding4
 		switch {
-		case isOn(path) && !forwardingBy(path, changes).TurnedOn:
+		case isOn(path):
+			use.Shared = use.Shared || !forwardingBy(path, changes).TurnedOn
+		case upgraded && host.DockerInstalled(): // the host may depend on having booted without Docker's policy
+		default:
 			use.Shared = true
-		case firstStart && host.HasDocker() && path == host.Forwarding4:
-			use.Shared = true
-		case firstStart:
-			use.Without = addressedLinks(path == host.Forwarding6)
+			if !known {
+				use.Without = addressedLinks(path == host.Forwarding6)
+			}
 		}
 		uses[path] = use
-		if use.Shared && !isOn(signal) {
-			awaited = append(awaited, path)
+		if use.Shared {
+			shared = append(shared, path)
 		}
 	}
-	return awaited, forwardingUses(dir).save(uses)
+	return shared, forwardingUses(dir).save(uses)
 }
 
 func addressedLinks(v6 bool) (names []string) {
@@ -81,17 +84,18 @@ func addressedLinks(v6 bool) (names []string) {
 	return names
 }
 
-// shareForwarding returns the sysctls of a plan for a host on which another program has yet to set some switches.
-func shareForwarding(planned []Sysctl, awaited []string) []Sysctl {
-	if len(awaited) == 0 {
+// shareForwarding returns the sysctls of a plan that leaves some switches to other programs.
+func shareForwarding(planned []Sysctl, shared []string) []Sysctl {
+	if len(shared) == 0 {
 		return planned
 	}
 	out := slices.Clone(planned)
 	for i, s := range out {
 		switch {
-		case !slices.Contains(awaited, s.Path):
+		case !slices.Contains(shared, s.Path):
 		case s.Path == host.Forwarding4:
 			out[i].Path = host.DefaultForwarding4
+			out[i].Before = host.Forwarding4 // on a router, the links' switches are the administrator's
 		default:
 			out[i].Keep = host.DefaultForwarding6
 		}
@@ -105,10 +109,20 @@ func (o *Overlay) completeIPv6(obs *Observed) error {
 	o.mu.Lock()
 	arrived := obs.Switches.IPv6 && !o.observed.Switches.IPv6
 	o.mu.Unlock()
-	if !arrived || !slices.Contains(o.awaited, host.Forwarding6) || obs.Sysctls[host.Forwarding6] != "1" {
+	if !arrived || !slices.Contains(o.shared, host.Forwarding6) || obs.Sysctls[host.Forwarding6] != "1" {
 		return nil
 	}
 	return o.kernel.SetSysctl(Sysctl{Path: host.Forwarding6, Value: "1"})
+}
+
+// keeping is held while the kernel has changed a Sysctl.Keep, which would look like the work of another program.
+var keeping sync.Mutex
+
+// setByOthers reports whether another program has turned a switch on.
+func setByOthers(path string) bool {
+	keeping.Lock()
+	defer keeping.Unlock()
+	return isOn(leftToOthers[path])
 }
 
 // writeSysctl changes a setting in the calling thread's network namespace.
@@ -122,6 +136,8 @@ func writeSysctl(s Sysctl) error {
 		}
 		return errors.Join(write(s.Path, s.Value), setLinksForwarding(s.Value))
 	case s.Keep != "":
+		keeping.Lock()
+		defer keeping.Unlock()
 		kept := readSysctl(s.Keep)
 		return errors.Join(write(s.Path, s.Value), write(s.Keep, kept))
 	}

@@ -3,9 +3,11 @@ package overlay
 import (
 	"os"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/overlay/host"
 	"nodenet/spec"
 )
@@ -78,12 +80,8 @@ func (h *bootedHost) cleanup() {
 func TestForwardingIsLeftToItsOwner(t *testing.T) {
 	const nic = "net/ipv4/conf/eth0/forwarding"
 	h := bootHost(t, t.TempDir())
-	h.set("1", host.Forwarding4, host.Forwarding6)
-	h.runDaemon()
-	h.isRouter(true)
 
-	t.Log("at the next boot nodenet forwards, but Docker still finds its sysctls off")
-	h = bootHost(t, h.dir)
+	t.Log("nodenet forwards, but Docker still finds its sysctls off")
 	for range 2 {
 		h.runDaemon()
 		h.has("1", nic, "net/ipv4/conf/nn-pods/forwarding", host.Forwarding6, "net/ipv6/conf/nv-pods/forwarding")
@@ -117,8 +115,78 @@ func TestCleanupOpensNothingAfterReboot(t *testing.T) {
 	h = bootHost(t, h.dir)
 	h.set("0", acceptRedirects)
 	h.runDaemon()
-	h.has("1", host.Forwarding4)
+	h.has("1", host.DefaultForwarding4)
 	startVPN(h)
 	h.cleanup()
-	h.has("0", host.Forwarding4, acceptRedirects)
+	h.has("0", host.Forwarding4, host.DefaultForwarding4, acceptRedirects)
+}
+
+// An upgraded host keeps ip_forward until its next boot.
+func TestForwardingAfterUpgrade(t *testing.T) {
+	h := bootHost(t, t.TempDir())
+	h.set("1", host.Forwarding4)
+	turnedOn := map[string]sysctlChange{host.Forwarding4: {Before: "0", Set: "1", Boot: host.Boot()}}
+	if err := sysctlsIn(h.dir).save(turnedOn); err != nil {
+		t.Fatal(err)
+	}
+	h.runDaemon()
+	h.has("1", host.Forwarding4)
+	h.isRouter(false)
+
+	h = bootHost(t, h.dir)
+	h.runDaemon()
+	h.has("0", host.Forwarding4)
+	h.has("1", "net/ipv4/conf/eth0/forwarding")
+}
+
+// On a router, links that the administrator has excluded stay so.
+func TestLinksOfRouterStay(t *testing.T) {
+	h := bootHost(t, t.TempDir())
+	h.set("1", host.Forwarding4, host.Forwarding6)
+	excluded := []string{host.DefaultForwarding4, "net/ipv4/conf/lo/forwarding", "net/ipv6/conf/lo/forwarding"}
+	h.set("0", excluded...)
+	h.runDaemon()
+	h.has("0", excluded...)
+}
+
+func TestForwardingFollowsOtherPrograms(t *testing.T) {
+	for _, found := range []string{"0", "1"} {
+		t.Run("found "+found, func(t *testing.T) {
+			cl := newCluster(t, spec.OverlayVXLAN, 1)
+			n := cl.nodes[0]
+			h := &bootedHost{t: t, dir: t.TempDir(), do: n.do}
+			h.set(found, host.Forwarding4)
+			changed := make(chan struct{}, 1)
+			n.hostChanged = func() { reconcile.Wake(changed) }
+			n.start(h.dir)
+			n.set(cl.plan(0))
+			h.has(found, host.Forwarding4)
+
+			switchTo := func(value string) {
+				h.set(value, host.Forwarding4)
+				for seen := false; !seen; {
+					select {
+					case <-changed:
+					case <-time.After(time.Minute):
+						t.Fatalf("HostChanged not called for the value %s", value)
+					}
+					n.ov.mu.Lock()
+					seen = n.ov.observed.Switches.IPv4 == (value == "1")
+					n.ov.mu.Unlock()
+				}
+				var router bool
+				h.do(func() (err error) { router, _, err = IsRouter(h.dir); return err })
+				if router != (value == "1") {
+					t.Errorf("router: %t, with ip_forward %s", router, value)
+				}
+				h.has(value, host.Forwarding4)
+				h.has("1", "net/ipv4/conf/eth0/forwarding", "net/ipv4/conf/nn-pods/forwarding")
+			}
+			if found == "0" {
+				switchTo("1")
+			}
+			switchTo("0")
+			switchTo("1")
+		})
+	}
 }

@@ -33,9 +33,12 @@ func TestForwardingAfterCleanup(t *testing.T) {
 			n.set(cl.plan(0))
 			n.stop()
 			changes, err := sysctlsIn(dir).load()
-			if err != nil || changes[host.Forwarding4].Boot != host.Boot() {
+			if err != nil || changes[host.DefaultForwarding4].Boot != host.Boot() {
 				t.Fatalf("record %v, %v", changes, err)
 			}
+			// As on an upgraded host with Docker.
+			n.do(func() error { return writeSysctl(Sysctl{Path: host.Forwarding4, Value: "1"}) })
+			delete(changes, host.DefaultForwarding4)
 			changes[host.Forwarding4] = sysctlChange{Before: "0", Set: "1", Boot: c.boot, Without: c.without}
 			n.do(func() error { return sysctlsIn(dir).save(changes) })
 			n.do(func() error {

@@ -101,6 +101,9 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 			return obs, fmt.Errorf("read sysctl: %w", err)
 		}
 		obs.Sysctls[s.Path] = strings.TrimSpace(string(b))
+		if s.Before != "" {
+			obs.Sysctls[s.Before] = readSysctl(s.Before)
+		}
 	}
 	observeForwarding(p, &obs)
 	return obs, nil

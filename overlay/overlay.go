@@ -31,6 +31,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/health"
+	"nodenet/overlay/host"
 	"nodenet/spec/word"
 )
 
@@ -74,7 +75,7 @@ type Overlay struct {
 	log         *slog.Logger
 	metrics     *metrics
 	sysctls     sysctlLog
-	awaited     []string // see noteForwardingUse
+	shared      []string // see noteForwardingUse
 	cards       cards
 	guard       func() error
 	gate        func(context.Context, uint64) error
@@ -130,11 +131,12 @@ func New(o Options) (*Overlay, error) {
 		namespaces:  o.Namespaces,
 	}
 	if o.Kernel == nil && o.StateDir != "" {
-		awaited, err := noteForwardingUse(o.StateDir)
+		shared, err := noteForwardingUse(o.StateDir)
 		if err != nil {
 			o.Logger.Warn("other programs' use of forwarding not recorded", "err", err)
 		}
-		ov.awaited = awaited
+		ov.shared = shared
+		ov.observed.Switches.IPv6 = isOn(host.DefaultForwarding6) // see completeIPv6
 	}
 	// Entries without a boot get this one: later, nobody could tell which it was. A pass reports errors.
 	if changes, err := ov.sysctls.current(); err == nil && o.StateDir != "" {
@@ -169,7 +171,7 @@ func (o *Overlay) Close() { o.closer() }
 // one causes no pass: most revisions of the cluster's tables change endpoints, which
 // are not in plans, and drift is found by events and the tick.
 func (o *Overlay) Set(p Plan) {
-	p.Sysctls = shareForwarding(p.Sysctls, o.awaited)
+	p.Sysctls = shareForwarding(p.Sysctls, o.shared)
 	o.loop.Set(p.Rev, &p)
 }
 

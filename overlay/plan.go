@@ -119,7 +119,7 @@ type Sysctl struct {
 	// host's, and the former value is recorded before the first change.
 	Dev string
 	// From and Before, if set, are conditions: only the value From is changed,
-	// and only while the setting of path Before, also planned, is "0".
+	// and only while the setting of path Before is "0".
 	From, Before string
 	// Keep, if set, is the path of a setting that keeps its value, although the kernel changes it with this one.
 	Keep string

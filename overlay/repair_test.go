@@ -67,6 +67,7 @@ func TestDriftIsRepaired(t *testing.T) {
 	}
 	ctx := context.Background()
 	p := c.plan(0)
+	p.Sysctls = shareForwarding(p.Sysctls, n.ov.shared)
 	obs, err := n.ov.kernel.Observe(&p)
 	if err != nil {
 		t.Fatal(err)

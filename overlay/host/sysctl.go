@@ -23,12 +23,18 @@ const (
 	DefaultForwarding6 = "net/ipv6/conf/default/forwarding"
 )
 
-// HasDocker reports whether Docker is installed for this network namespace, and has run before. One that comes with
-// nodenet, as in an image, has no behaviour to preserve, and its policy would cut off the workloads.
-func HasDocker() bool {
+// DockerInstalled reports whether Docker is installed for this network namespace.
+func DockerInstalled() bool {
 	_, errProgram := exec.LookPath("dockerd")
-	_, errState := os.Stat("/var/lib/docker/network")
-	return errProgram == nil && errState == nil && !inLab()
+	_, errSnap := os.Stat("/snap/docker/current")
+	return (errProgram == nil || errSnap == nil) && !inLab()
+}
+
+// HasDocker reports whether Docker is installed, and has run before. One that comes with nodenet, as in an image, has
+// no behaviour to preserve.
+func HasDocker() bool {
+	_, err := os.Stat("/var/lib/docker/network")
+	return err == nil && DockerInstalled()
 }
 
 // inLab reports whether the calling thread has another network namespace than the host.

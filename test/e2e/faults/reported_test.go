@@ -83,7 +83,7 @@ var reportedFaults = []reported{
 			"tcp dport 80 redirect to 15006; }; }'", undo: inWeb + noChain, first: `redirect: inside web1.* NAT rule .*:15006`}},
 	{"NixOS/nixpkgs#118656", "", explained{fault: "forwarding is off", where: "node2",
 		// The daemon turns it on again at once, unless its /proc/sys is read-only.
-		inject: inDaemon + "mount --bind -o ro /proc/sys /proc/sys; echo 0 >/proc/sys/net/ipv4/ip_forward",
+		inject: inDaemon + "mount --bind -o ro /proc/sys /proc/sys; echo 0 | tee /proc/sys/net/ipv4/conf/*/forwarding",
 		undo:   inDaemon + "umount /proc/sys; echo 1 >/proc/sys/net/ipv4/ip_forward",
 		first:  `.* on node2: .*(forwarding is off|ip_forward)`}},
 	{"moby/libnetwork#2661", "", explained{fault: "large packets are lost", where: "node1",

@@ -33,7 +33,7 @@ network plain 192.168.16.0/24 {
 
 	s.Say("It has a default route via the bridge, and the node forwards:")
 	s.Want(blue.Run("ip route"), `^default via 192\.168\.15\.1 dev eth0`)
-	s.Want(s.Run("node1", "sysctl net.ipv4.ip_forward"), `= 1$`)
+	s.Want(s.Run("node1", "sysctl net.ipv4.conf.eth0.forwarding"), `= 1$`)
 
 	s.Say("The web server of the LAN's machine responds with its name and the client's source address. That is the " +
 		"node's, 192.168.1.11, not the workload's " + blue.Addr + ":")
