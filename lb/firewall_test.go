@@ -61,7 +61,7 @@ func TestIntegrate(t *testing.T) {
 	for name, c := range map[string]struct {
 		set    func(t *testing.T, s *space)
 		reload func(t *testing.T, s *space) // nil: a reload leaves the chain alone
-		rules  int                          // of ours, two a kind of device
+		rules  int                          // of ours
 	}{
 		hostfw.Docker: {
 			set: dockerRules,
@@ -73,14 +73,14 @@ func TestIntegrate(t *testing.T) {
 				s.tool("iptables-nft", "-F", "DOCKER-USER")
 				s.tool("iptables-nft", "-A", "DOCKER-USER", "-j", "RETURN")
 			},
-			rules: 2,
+			rules: 3,
 		},
 		hostfw.UFW: {
 			set: func(t *testing.T, s *space) { s.nft(ufwRules, "-f", "-") },
 			reload: func(t *testing.T, s *space) {
 				s.nft("delete table ip filter\ndelete table ip6 filter\n"+ufwRules, "-f", "-")
 			},
-			rules: 4, // IPv6 too
+			rules: 6, // IPv6 too
 		},
 		hostfw.Firewalld: {
 			set: func(t *testing.T, s *space) { s.nft(firewalldRules, "-f", "-") },

@@ -17,7 +17,8 @@ func (c *cli) firewallCmd() *cobra.Command {
 			Long: `Docker, ufw and firewalld drop forwarded packets that their rules do not allow, and no
 rule in nodenet's own nftables tables can override that. This command adds accept
 rules for nodenet's interfaces, marked "nodenet", to the chain that each firewall has
-for such rules: DOCKER-USER, ufw-before-forward, or filter_FORWARD of firewalld. The
+for such rules: DOCKER-USER, ufw-before-forward, or filter_FORWARD of firewalld. With
+Docker and ufw, those for outside clients follow your rules, at the end of FORWARD. The
 daemon restores them whenever the other firewall reloads. 'nodectl firewall remove'
 and 'nodectl cleanup' delete them. nodenet's own policies still apply.`,
 			Example: `  nodectl firewall integrate docker --dry-run

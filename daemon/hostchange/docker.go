@@ -17,7 +17,6 @@ import (
 	"nodenet/daemon/runtime/docker"
 	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/base/backoff"
-	"nodenet/lb/hostfw"
 )
 
 // noticeTime is how long the daemon may take to read Docker's other name servers, which it does every five seconds.
@@ -51,12 +50,6 @@ func (h *Runtimes) SetupReason() string {
 		return ""
 	}
 	return h.engine.SetupReason(h.ctx)
-}
-
-// FiltersForDocker implements setup.Host. Rules that cannot be listed may drop packets too.
-func (h *Runtimes) FiltersForDocker() bool {
-	filters, err := hostfw.DockerUserFilters()
-	return filters || err != nil
 }
 
 // ResolverUsers implements setup.Host. Docker names the servers behind its embedded resolver in a comment of the file.

@@ -241,6 +241,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Clients: n.clientsNow, Dir: n.dir}); err != nil {
 		return err
 	}
+	n.awaitDocker()
 	n.webRoutes = webroutes.New(n.Env)
 	n.webRoutes.LoginsFile = filepath.Join(n.dir, statedir.LoginsFile)
 	n.webRoutes.Approved = n.docker.TraefikApproves

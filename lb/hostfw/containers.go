@@ -14,7 +14,7 @@ import (
 // Containers on the bridges of Docker and Podman are not nodenet's, but three of its changes concern them:
 //
 //   - Docker sets the policy of FORWARD to DROP only if it turns forwarding on itself (setupIPForwarding in its
-//     source). Before version 28, nothing else closes unpublished ports. Where nodenet was installed first, the last
+//     source). Before version 28, nothing else closes unpublished ports. Where nodenet has turned it on, the last
 //     rule of FORWARD does what that policy would have done, for the bridges of runtimes alone.
 //   - Our rules in other firewalls accept whatever comes from our devices, and must not open those ports either.
 //   - Containers that were given our resolver's address need an answer while no daemon runs. The kernel

@@ -74,19 +74,37 @@ func (r *rule) asBridgeAccept() (b bridgeRule, ok bool) {
 	return b, ok && b.out != "" && b.dest.IsValid() == (b.ports[0] != 0)
 }
 
-// DockerUserFilters reports whether the operator has rules in DOCKER-USER that may drop packets. Ours would precede them.
-func DockerUserFilters() (bool, error) {
-	k, err := openKernel()
-	if err != nil {
-		return false, err
+// dockerDrops reports whether Docker has its chains in a table whose FORWARD drops by policy.
+func (s *ruleset) dockerDrops() bool {
+	return slices.ContainsFunc(lastPlaces, func(p ForeignChain) bool {
+		return s.chain(p.Family, p.Table, p.Chain).policyDrops && s.chain(p.Family, p.Table, "DOCKER").raw != nil
+	})
+}
+
+// AwaitDocker sets whether Docker's firewall is integrated as soon as Docker has set its policy FORWARD DROP. A
+// removal that covers Docker turns it off.
+func (b *Keeper) AwaitDocker(on bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.awaitsDocker = on
+}
+
+// CoversDocker reports whether a removal of the named firewalls includes Docker's.
+func CoversDocker(names []string) bool { return len(names) == 0 || slices.Contains(names, Docker) }
+
+// integrateNewDocker does what AwaitDocker has asked for.
+func (b *Keeper) integrateNewDocker(k *kernel) {
+	b.passing.Lock()
+	defer b.passing.Unlock()
+	want := b.Integrated()
+	b.mu.Lock()
+	awaited := b.awaitsDocker
+	b.mu.Unlock()
+	if !awaited || slices.Contains(want, Docker) {
+		return
 	}
-	defer func() { _ = k.Close() }()
-	s, err := k.ruleset()
-	if err != nil {
-		return false, err
+	if s, err := k.ruleset(); err == nil && s.dockerDrops() { // restorePasses logs such errors
+		b.SetFirewalls(append(want, Docker))
+		b.log.Info("firewall integration", "on", Docker)
 	}
-	mayDrop := func(r *rule) bool { return r.verdict == expr.VerdictDrop || r.target != nil }
-	return slices.ContainsFunc(s.chains, func(c *chain) bool {
-		return c.Chain == "DOCKER-USER" && (c.err != nil || slices.ContainsFunc(c.rules, mayDrop))
-	}), nil
 }

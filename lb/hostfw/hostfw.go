@@ -8,7 +8,7 @@
 //	encrypted.go          does so for what WireGuard brings
 //	trial.go              lets packets decide whether a corrected firewall passes them
 //	arrivals.go           lets packets show that DNS or the web entry is closed; closed.go names chain and fix
-//	integrate.go          keeps rules of ours in their chains
+//	integrate.go          keeps rules of ours in their chains; order.go puts them around the operator's
 //	containers.go         keeps the unpublished ports of Docker's containers closed
 //	docker.go             reads what Docker 28 and 29 do by themselves
 //	lan.go                names the packets of workloads on a bridge of the host
@@ -80,6 +80,9 @@ type Keeper struct {
 	bridges   []string       // Devices.HostBridges then
 	switched  error          // why the rules for these are not in place
 
+	devices      Devices // of the last Check; under mu
+	awaitsDocker bool    // see AwaitDocker; under mu
+
 	awaiting []chan struct{} // see AwaitCheck; under mu
 }
 
@@ -139,8 +142,10 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 		b.kernel = kernelOf(c)
 	}
 	k := b.kernel
+	b.integrateNewDocker(k)
 	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.mu.Lock()
+	b.devices = d
 	b.encrypted, b.shared = d.Encrypted.Link, append(lanRules(d.LANs), outsideRules(d.Outside)...)
 	b.mu.Unlock()
 	b.keepBridgeRules(k, d.HostBridges)
@@ -208,7 +213,7 @@ func Cleanup(c *nft.Conn) (gone []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	ops := planFirewalls(have, nil, nil)
+	ops := planFirewalls(have, nil, accepts{})
 	if err := k.pass(ops); err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ const (
 // places are the chains where the firewalls accept rules of others: Docker's
 // chain for its users, which it never empties; the chain that ufw enters before
 // its own rules; the base chain of firewalld. ufw and firewalld recreate theirs
-// at a reload.
+// at a reload. See order.go for the rules that come later.
 var places = []ForeignChain{
 	{"ip", "filter", "DOCKER-USER", Docker},
 	{"ip6", "filter", "DOCKER-USER", Docker},
@@ -44,7 +44,7 @@ func (c ForeignChain) isInput() bool { return c == ufwInput || c == firewalldInp
 const firewallTag = "nodenet"
 
 // passRule accepts packets that come in by a device, or go out by it; or with a
-// network packets from there, or to it.
+// network packets from there, or to it. With both, they come in by the device and from the network.
 type passRule struct {
 	input   bool // it is about packets to this host, and not about forwarded ones
 	out     bool
@@ -53,6 +53,8 @@ type passRule struct {
 	within  string // a bridge by which the packets of network come in and go out; empty: any devices
 	// translated limits it to connections with a translated destination.
 	translated bool
+	// replies limits it to the reply direction of connections. Only compilePass and String know it.
+	replies bool
 }
 
 // match has the rule's conditions.
@@ -64,13 +66,20 @@ func (r passRule) match() (out nft.Rule) {
 		out = nft.Rule{nft.MatchDevice{F: nft.Iif, Pattern: r.within}, nft.MatchDevice{F: nft.Oif, Pattern: r.within}}
 	}
 	if v := nft.VersionOf(r.network.Addr()); r.network.IsValid() {
+		if r.device != "" {
+			out = append(out, nft.MatchDevice{F: nft.Iif, Pattern: r.device})
+		}
 		return append(out, nft.MatchAddr{F: map[bool]nft.Field{false: v.Saddr(), true: v.Daddr()}[r.out], Prefix: r.network})
 	}
 	return append(out, nft.MatchDevice{F: map[bool]nft.Field{false: nft.Iif, true: nft.Oif}[r.out], Pattern: r.device})
 }
 
 func (r passRule) String() string {
-	return fmt.Sprintf(`%s accept comment "%s"`, r.match(), firewallTag)
+	direction := ""
+	if r.replies {
+		direction = " ct direction reply"
+	}
+	return fmt.Sprintf(`%s%s accept comment "%s"`, r.match(), direction, firewallTag)
 }
 
 // iptables is the condition as iptables has it.
@@ -164,6 +173,18 @@ type placed struct {
 	owned bool         // its table may be changed by its owner's socket only
 	spare bool         // its firewall runs without this chain, and needs no rules of ours
 	rules []taggedRule // of ours
+
+	// For lastPlaces:
+	enters    []string // the firewalls to whose early places the chain jumps
+	before    uint64   // the handle of the rule that ours precede; 0: they end the chain
+	misplaced bool     // ours are elsewhere
+}
+
+// serves reports whether the place gets rules for one of some firewalls.
+func (p placed) serves(firewalls ...string) bool {
+	return slices.ContainsFunc(firewalls, func(name string) bool {
+		return name == p.Firewall || slices.Contains(p.enters, name)
+	})
 }
 
 type taggedRule struct {
@@ -199,40 +220,43 @@ func passRules(devices []string, plain []netip.Prefix) []passRule {
 // firewallOp changes a rule of ours at one place.
 type firewallOp struct {
 	ForeignChain
-	insert bool
+	verb   string // insert, add or delete
 	rule   taggedRule
+	before uint64 // for add: see placed
 }
 
 func (o firewallOp) String() string {
-	verb := "delete"
-	if o.insert {
-		verb = "insert"
-	}
-	return fmt.Sprintf("%s rule %s %s", verb, o.ForeignChain, o.rule.passRule)
+	return fmt.Sprintf("%s rule %s %s", o.verb, o.ForeignChain, o.rule.passRule)
 }
 
 // planFirewalls returns the operations after which the chains of the wanted
 // firewalls hold the rules, and those of the others none.
-func planFirewalls(have []placed, want []string, rules []passRule) []firewallOp {
+func planFirewalls(have []placed, want []string, rules accepts) []firewallOp {
 	var ops []firewallOp
 	for _, p := range have {
 		var should []passRule
-		if p.there && !p.owned && slices.Contains(want, p.Firewall) {
-			should = slices.DeleteFunc(slices.Clone(rules), func(r passRule) bool { return !r.at(p.ForeignChain) })
+		if p.there && !p.owned && p.serves(want...) {
+			should = rules.at(p.ForeignChain)
 		}
 		var is []passRule
 		for _, r := range p.rules {
 			is = append(is, r.passRule)
 		}
-		if slices.Equal(is, should) {
+		if slices.Equal(is, should) && !p.misplaced {
 			continue
 		}
 		for _, r := range p.rules {
-			ops = append(ops, firewallOp{ForeignChain: p.ForeignChain, rule: r})
+			ops = append(ops, firewallOp{ForeignChain: p.ForeignChain, verb: "delete", rule: r})
+		}
+		if p.isLast() {
+			for _, r := range should {
+				ops = append(ops, firewallOp{p.ForeignChain, "add", taggedRule{passRule: r}, p.before})
+			}
+			continue
 		}
 		// Each goes to the head of the chain: the last one first.
 		for _, r := range slices.Backward(should) {
-			ops = append(ops, firewallOp{ForeignChain: p.ForeignChain, insert: true, rule: taggedRule{passRule: r}})
+			ops = append(ops, firewallOp{ForeignChain: p.ForeignChain, verb: "insert", rule: taggedRule{passRule: r}})
 		}
 	}
 	return ops
@@ -282,7 +306,7 @@ func firewallStates(have []placed, want []string, legacy bool, rules []passRule)
 	for _, name := range []string{Docker, UFW, Firewalld} {
 		s := FirewallState{Name: name, On: slices.Contains(want, name)}
 		for _, p := range have {
-			if p.Firewall != name {
+			if !p.serves(name) || p.isLast() && !s.On {
 				continue
 			}
 			s.Found = s.Found || p.there || p.spare
@@ -342,12 +366,15 @@ func (b *Keeper) Integrate(names []string, remove, dry bool) ([]string, error) {
 	if remove && len(names) == 0 {
 		want = nil
 	}
-	ops := planFirewalls(have, want, rules)
+	ops := planFirewalls(have, want, b.accepts())
 	if !dry {
 		if err := k.pass(ops); err != nil {
 			return nil, err
 		}
 		b.SetFirewalls(want)
+		if remove && CoversDocker(names) {
+			b.AwaitDocker(false)
+		}
 		b.checkAgain()
 	}
 	var lines []string
@@ -393,7 +420,7 @@ func (b *Keeper) restorePasses(k *kernel) {
 		b.log.Debug("other firewalls not inspected", "err", err)
 		return
 	}
-	ops := planFirewalls(have, want, b.passRules())
+	ops := planFirewalls(have, want, b.accepts())
 	if len(ops) == 0 {
 		return
 	}
@@ -402,6 +429,15 @@ func (b *Keeper) restorePasses(k *kernel) {
 		return
 	}
 	b.log.Info("rules in another firewall's chain restored", "chain", ops[0].ForeignChain.String(), "operations", len(ops))
+}
+
+// accepts are the passRules with their order.
+func (b *Keeper) accepts() accepts {
+	all := b.passRules()
+	links, _ := b.opt.Traffic()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return accepts{all: all, early: earlyRules(all, links, b.devices)}
 }
 
 // passRules are those for the newest traffic.

@@ -12,6 +12,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
+	"github.com/google/nftables/xt"
 
 	"nodenet/lb/nft"
 )
@@ -25,8 +26,8 @@ func (k *kernel) listPlaces() ([]placed, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := make([]placed, 0, len(places))
-	for _, p := range places {
+	var out []placed
+	for _, p := range slices.Concat(places, lastPlaces) {
 		c := s.chain(p.Family, p.Table, p.Chain)
 		if c.err != nil {
 			return nil, c.err
@@ -36,7 +37,7 @@ func (k *kernel) listPlaces() ([]placed, error) {
 		})}
 		at.spare = p.Firewall == Docker && s.dockerUsesNftables()
 		for _, r := range c.rules {
-			if tag, _ := userdata.GetString(r.UserData, userdata.TypeComment); tag == firewallTag {
+			if isOurs(r) {
 				var pass passRule // an edited rule comes out as a different one, and is replaced
 				if r.verdict == expr.VerdictAccept {
 					pass = r.asPass()
@@ -45,9 +46,25 @@ func (k *kernel) listPlaces() ([]placed, error) {
 				at.rules = append(at.rules, taggedRule{pass, r.Handle})
 			}
 		}
+		if p.isLast() {
+			at.findEnd(c)
+		}
 		out = append(out, at)
 	}
 	return out, nil
+}
+
+// isOurs reports whether a rule has our comment. iptables-restore turns the comment of a saved rule into a match.
+func isOurs(r *rule) bool {
+	tag, _ := userdata.GetString(r.UserData, userdata.TypeComment)
+	for _, e := range r.Exprs {
+		if m, ok := e.(*expr.Match); ok {
+			if comment, ok := m.Info.(*xt.Comment); ok {
+				tag = string(*comment)
+			}
+		}
+	}
+	return tag == firewallTag
 }
 
 // asPass returns the rule's conditions on devices, on a network and on translation.
@@ -57,6 +74,8 @@ func (r *rule) asPass() (p passRule) {
 		switch size := map[field]int{source4: 4, dest4: 4, source6: 16, dest6: 16}[c.field]; {
 		case c.field == ctStatus:
 			p.translated = true
+		case c.field == ctReply:
+			p.replies = true
 		case len(c.equals) == 0:
 		case c.field == inName || c.field == outName: // a name without an end is compared as far as it goes
 			devices[c.field-inName], _, _ = strings.Cut(string(c.equals)+"*", "\x00")
@@ -66,10 +85,13 @@ func (r *rule) asPass() (p passRule) {
 			p.out, p.network = slices.Contains(dests[:], c.field), netip.PrefixFrom(a, cmp.Or(bits, 8*len(c.equals)))
 		}
 	}
-	if devices[0] == devices[1] {
+	switch {
+	case devices[0] == devices[1]:
 		p.within = devices[0]
-	} else if !p.network.IsValid() {
+	case !p.network.IsValid():
 		p.out, p.device = devices[1] != "", cmp.Or(devices[1], devices[0])
+	case !p.out:
+		p.device = devices[0]
 	}
 	return p
 }
@@ -77,12 +99,15 @@ func (r *rule) asPass() (p passRule) {
 // compilePass makes the rule as iptables-nft writes it, so that `iptables -S`
 // shows it too.
 func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
+	var conntrack []expr.Any
 	if r.translated && f != nftables.TableFamilyINet { // iptables refuses a table with other expressions than its own
 		r.translated = false
-		return append(nft.Compile(f, r.match()),
-			append([]expr.Any{matchStates(xtDNAT)}, nft.Compile(f, nft.Rule{nft.Count{}, nft.Accept})...)...)
+		conntrack = append(conntrack, matchStates(xtDNAT))
 	}
-	return nft.Compile(f, append(r.match(), nft.Count{}, nft.Accept))
+	if r.replies {
+		conntrack = append(conntrack, matchReplies())
+	}
+	return slices.Concat(nft.Compile(f, r.match()), conntrack, nft.Compile(f, nft.Rule{nft.Count{}, nft.Accept}))
 }
 
 func (k *kernel) pass(ops []firewallOp) error {
@@ -92,7 +117,7 @@ func (k *kernel) pass(ops []firewallOp) error {
 	for _, o := range ops {
 		t := &nftables.Table{Name: o.Table, Family: nft.Families[o.Family]}
 		r := &nftables.Rule{Table: t, Chain: &nftables.Chain{Name: o.Chain, Table: t}}
-		if !o.insert {
+		if o.verb == "delete" {
 			r.Handle = o.rule.handle
 			if err := k.conn.DelRule(r); err != nil {
 				return fmt.Errorf("delete rule of %s: %w", o.ForeignChain, err)
@@ -101,7 +126,12 @@ func (k *kernel) pass(ops []firewallOp) error {
 		}
 		r.Exprs = compilePass(t.Family, o.rule.passRule)
 		r.UserData = userdata.AppendString(nil, userdata.TypeComment, firewallTag)
-		k.conn.InsertRule(r)
+		r.Position = o.before
+		if o.verb == "add" && o.before == 0 {
+			k.conn.AddRule(r)
+		} else {
+			k.conn.InsertRule(r)
+		}
 	}
 	if err := k.conn.Flush(); err != nil {
 		return fmt.Errorf("change rules of %s: %w", ops[0].ForeignChain, nft.Explain(err))

@@ -50,7 +50,7 @@ func TestIntegrateLAN(t *testing.T) {
 			if st := status(); !st.OK {
 				t.Errorf("after integrate: %+v", st)
 			}
-			rules := s.run("", "iptables", "-S", "DOCKER-USER")
+			rules := s.run("", "iptables", "-S")
 			for _, want := range []string{"-s 192.168.1.7/32 -i vmbr0 -o vmbr0", "-d 192.168.1.128/26 -i vmbr0 -o vmbr0"} {
 				if !strings.Contains(rules, want) {
 					t.Errorf("no rule %q in:\n%s", want, rules)

@@ -28,6 +28,14 @@ func matchStates(states uint16) *expr.Match {
 	return &expr.Match{Name: "conntrack", Rev: 3, Info: info}
 }
 
+// matchReplies is the match conntrack with --ctdir REPLY.
+func matchReplies() *expr.Match {
+	info := new(xt.ConntrackMtinfo3)
+	info.MatchFlags = uint16(xt.ConntrackDirection)
+	info.InvertFlags = info.MatchFlags // it would mean ORIGINAL otherwise
+	return &expr.Match{Name: "conntrack", Rev: 3, Info: info}
+}
+
 // outsideRules returns the rules for such backends. Many backends get rules for their subnets.
 func outsideRules(backends []netip.Addr) (out []passRule) {
 	var prefixes []netip.Prefix

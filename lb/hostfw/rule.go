@@ -212,6 +212,10 @@ func (r *rule) parseMatch(family nftables.TableFamily, m *expr.Match) {
 		r.requirePorts(sourcePort, info.InvFlags&xt.UdpInvSrcPorts != 0, info.SrcPorts)
 		r.requirePorts(destPort, info.InvFlags&xt.UdpInvDestPorts != 0, info.DstPorts)
 	case *xt.ConntrackMtinfo3:
+		if info.MatchFlags == uint16(xt.ConntrackDirection) && info.InvertFlags == info.MatchFlags {
+			r.conditions = append(r.conditions, condition{field: ctReply})
+			return
+		}
 		if state := uint16(xt.ConntrackState); info.MatchFlags&^uint16(xt.ConntrackStateAlias) == state {
 			f, bits := ctState, uint32(info.StateMask)
 			if bits&(stateNew|xtDNAT) == xtDNAT {

@@ -53,6 +53,7 @@ const (
 	destPort
 	ctState
 	ctStatus
+	ctReply // no sample has a value for it
 	bridged
 	fieldCount
 )

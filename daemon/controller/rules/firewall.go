@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/atomicfile"
+	"nodenet/lb/hostfw"
 )
 
 // firewallFile in the state directory lists the integrated firewalls, so that a restart
@@ -21,24 +22,50 @@ const firewallFile = "firewall.json"
 
 type firewallSettings struct {
 	Integrate []string `json:"integrate"`
+	// AwaitDocker is the result of AwaitsDocker. Nil: not decided.
+	AwaitDocker *bool `json:"awaitDocker,omitempty"`
+}
+
+// readFirewalls returns the settings, and whether the file exists.
+func readFirewalls(dir string) (s firewallSettings, exists bool, _ error) {
+	b, err := os.ReadFile(filepath.Join(dir, firewallFile))
+	if errors.Is(err, os.ErrNotExist) {
+		return s, false, nil
+	}
+	if err != nil {
+		return s, false, fmt.Errorf("read firewall settings: %w", err)
+	}
+	if err := json.Unmarshal(b, &s); err != nil {
+		return s, true, fmt.Errorf("read %s: %w: repair it, or remove it and integrate again",
+			filepath.Join(dir, firewallFile), err)
+	}
+	return s, true, nil
 }
 
 // loadFirewalls restores the integrated firewalls.
 func (c *Rules) loadFirewalls() error {
-	b, err := os.ReadFile(filepath.Join(c.Dir, firewallFile))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
+	s, exists, err := readFirewalls(c.Dir)
+	if exists && err == nil {
+		c.LB.SetFirewalls(s.Integrate)
 	}
-	if err != nil {
-		return fmt.Errorf("read firewall settings: %w", err)
+	return err
+}
+
+// AwaitsDocker reports whether a Docker that comes later is to be integrated. The first call for a state directory
+// decides that: a Docker that is in use already is left alone, because an upgrade must open nothing.
+func AwaitsDocker(dir string, inUse func() bool) (bool, error) {
+	s, exists, err := readFirewalls(dir)
+	switch {
+	case err != nil:
+		return false, err
+	case s.AwaitDocker != nil:
+		return *s.AwaitDocker, nil
+	case exists && len(s.Integrate) == 0: // by `firewall remove`
+		return false, nil
 	}
-	var s firewallSettings
-	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf("read %s: %w: repair it, or remove it and integrate again",
-			filepath.Join(c.Dir, firewallFile), err)
-	}
-	c.LB.SetFirewalls(s.Integrate)
-	return nil
+	await := !inUse()
+	s.AwaitDocker = &await
+	return await, saveFirewalls(dir, s)
 }
 
 // PresetFirewalls chooses the integrated firewalls for a daemon that has yet to start. An earlier choice stays.
@@ -49,12 +76,12 @@ func PresetFirewalls(dir string, names ...string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return saveFirewalls(dir, names)
+	return saveFirewalls(dir, firewallSettings{Integrate: names})
 }
 
 // saveFirewalls replaces the file as a whole.
-func saveFirewalls(dir string, list []string) error {
-	b, err := json.Marshal(firewallSettings{list})
+func saveFirewalls(dir string, s firewallSettings) error {
+	b, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
@@ -95,7 +122,12 @@ func (c *Rules) ChangeFirewalls(ctx context.Context, r api.FirewallRequest) (*ap
 	}
 	if !r.DryRun {
 		on := c.LB.Integrated()
-		if err := saveFirewalls(c.Dir, on); err != nil {
+		s, _, _ := readFirewalls(c.Dir) // a damaged file is replaced
+		s.Integrate = on
+		if r.Remove && hostfw.CoversDocker(r.Names) {
+			s.AwaitDocker = new(bool)
+		}
+		if err := saveFirewalls(c.Dir, s); err != nil {
 			return nil, fmt.Errorf("%w: the rules are in place, but will not be kept after a restart", err)
 		}
 		c.Log.Info("firewall integration", "on", strings.Join(on, " "), "operations", len(lines))

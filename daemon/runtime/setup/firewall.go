@@ -13,10 +13,6 @@ const dockerFirewall = "docker" // as `nodectl firewall` calls it
 // IntegrateCommand admits nodenet's interfaces in Docker's firewall.
 const IntegrateCommand = "nodectl firewall integrate " + dockerFirewall
 
-// FiltersStay says why that is left to the operator.
-const FiltersStay = "your rules in DOCKER-USER stay in force, so Docker's firewall may drop packets between nodes: `" +
-	IntegrateCommand + "` accepts nodenet's interfaces ahead of them"
-
 // integrateDocker does what IntegrateCommand does. A failure is only a note, because
 // servers are also set up before Docker or the daemon runs. Other firewalls are the operator's to open.
 func (s *setup) integrateDocker(r *Runtime) {
@@ -30,11 +26,6 @@ func (s *setup) integrateDocker(r *Runtime) {
 			r.Notes = append(r.Notes,
 				fmt.Sprintf("if %s drops forwarded packets, run: nodectl firewall integrate %[1]s", f.Name))
 		}
-	}
-	if err == nil && !on && s.SkipDocker && s.Host.FiltersForDocker() {
-		r.Notes = append(r.Notes, FiltersStay)
-		r.Then = IntegrateCommand
-		return
 	}
 	if err == nil && !on {
 		err = s.Host.ChangeFirewalls(api.FirewallRequest{Names: []string{dockerFirewall}, DryRun: s.DryRun})

@@ -16,8 +16,6 @@ type Host interface {
 	Dockerds() []Dockerd
 	// SetupReason returns why the running Docker needs its setup; empty: containers that join work without it.
 	SetupReason() string
-	// FiltersForDocker reports whether the operator has rules in DOCKER-USER that may drop packets.
-	FiltersForDocker() bool
 	// ResolverUsers names the running containers that were given a name server.
 	ResolverUsers(resolver string) ([]string, error)
 	// ChangeDocker makes a change unless it would break something, and reverts it if it has. It adds what it does to r.

@@ -26,14 +26,11 @@ type server struct {
 	users      []string // of the resolver
 
 	setupReason string
-	filters     bool // in DOCKER-USER
 
 	refusal, failure, daemonErr error
 }
 
 func (h *server) SetupReason() string { return h.setupReason }
-
-func (h *server) FiltersForDocker() bool { return h.filters }
 
 func (h *server) Dockerds() []Dockerd { return h.dockerds }
 
@@ -144,9 +141,6 @@ func TestSkipDocker(t *testing.T) {
 	write(t, o.Root+daemonJSON, "{ an edit that is not finished")
 	before := tree(t, o.Root)
 	o.SkipDocker = true
-	h.filters = true
-	want(Setup, o, "note: "+FiltersStay)
-	h.filters = false
 	want(Setup, o, integrated)
 	h.setupReason = "it is old"
 	want(Setup, o, "note: it is old")

@@ -54,14 +54,14 @@ func TestFirewall(t *testing.T) {
 		return s.Shell("node1", "nft -a -s list table ip filter; nft -a -s list table ip nat")
 	}
 	before := foreign()
-	s.Want(s.Run("node1", "nodectl firewall integrate docker --dry-run"), `^insert rule ip filter DOCKER-USER oifname "nv-\*" accept comment "nodenet"`)
+	s.Want(s.Run("node1", "nodectl firewall integrate docker --dry-run"), `add rule ip filter FORWARD oifname "nv-\*" accept comment "nodenet"`)
 	if now := foreign(); now != before {
 		t.Errorf("the dry run changed rules:\n%s", now)
 	}
 	s.Run("node1", "nodectl firewall integrate docker")
 	s.Eventually("it works beside Docker", soon, pass)
 	s.Want(s.Run("node1", "nodectl firewall status"), `docker +yes +yes +ip filter DOCKER-USER iifname`, `ufw +no +no`)
-	s.Want(s.Run("node1", "nodectl doctor"), `firewall docker +ok +integrated, 4 rules`)
+	s.Want(s.Run("node1", "nodectl doctor"), `firewall docker +ok +integrated, 7 rules`)
 
 	// Somebody empties the chain: once beside the daemon, once while it is dead.
 	s.Shell("node1", "iptables-nft -F DOCKER-USER; iptables-nft -A DOCKER-USER -j RETURN")

@@ -20,14 +20,31 @@ func (h *host) shows(when string, patterns ...string) {
 	})
 }
 
-// Where nodenet came first, as on each host that has booted with an earlier release, Docker sets no policy.
+const unpublished = "path: neighbour lan to container app: tcp * is closed"
+
+// A Docker that comes later sets its policy as without nodenet, and workloads need no further command.
 func TestSystemDockerAfterNodenet(t *testing.T) {
-	const unpublished = "path: neighbour lan to container app: tcp * is closed"
 	h := bootUsed(scenario.New(t), servers.OldDocker, noForwarding)
 	h.install()
-	h.Until("grep -x 1 /proc/sys/net/ipv4/ip_forward")
+	h.Until("grep -x 1 /proc/sys/net/ipv4/conf/eth0/forwarding")
+	h.Run("install dockerd /usr/sbin; systemctl unmask docker docker.socket; systemctl start docker")
+	works := func(when string) {
+		h.shows(when, "iptables rule: -P FORWARD DROP: iptables", lansApart, published, unpublished)
+		h.Until("nodectl exec -- ping -c 1 -W 1 192.168.1.1")
+		h.Until("nodectl status --check")
+	}
+	works("Docker has started")
+	h.Reboot()
+	works("the host has booted")
+}
+
+// Where an earlier release has enabled forwarding before Docker, Docker sets no policy.
+func TestSystemDockerWithoutPolicy(t *testing.T) {
+	h := bootUsed(scenario.New(t), servers.OldDocker, noForwarding)
+	h.install()
+	h.Until("grep -x 1 /proc/sys/net/ipv4/conf/eth0/forwarding")
 	h.Run(`install dockerd /usr/sbin; systemctl unmask docker docker.socket
-		rm /var/lib/nodenet/forwarding.json`) // earlier releases have none
+		echo '{"net/ipv4/ip_forward": {}}' >/var/lib/nodenet/forwarding.json`) // as release 0.4.0 leaves it
 	h.Reboot()
 	h.shows("the host stays as it was", "iptables rule: -P FORWARD ACCEPT: iptables", lansApart, published, unpublished)
 
@@ -45,9 +62,12 @@ func TestSystemDockerAfterNodenet(t *testing.T) {
 
 // Docker is installed, but has not started in this boot.
 func TestSystemStoppedDocker(t *testing.T) {
-	for name, c := range map[string]struct{ script, policy string }{
-		"used before": {policy: "DROP"},
-		"never used":  {script: "rm -r /var/lib/docker/network", policy: "ACCEPT"},
+	for name, c := range map[string]struct {
+		script string
+		byHand bool
+	}{
+		"used before": {byHand: true},
+		"never used":  {script: "rm -r /var/lib/docker/network"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := boot(t, past{prepare: func(h *host) { h.Run("systemctl disable docker docker.socket") }})
@@ -55,8 +75,8 @@ func TestSystemStoppedDocker(t *testing.T) {
 			h.Run(c.script)
 			h.install()
 			h.Until("grep -x 1 /proc/sys/net/ipv4/conf/eth0/forwarding")
-			h.s.Want(h.Run("systemctl start docker; iptables -S FORWARD"), "^-P FORWARD "+c.policy)
-			if c.policy == "DROP" {
+			h.s.Want(h.Run("systemctl start docker; iptables -S FORWARD"), "^-P FORWARD DROP")
+			if c.byHand {
 				h.Until("nodectl status | grep 'firewall integrate docker'")
 				h.Run("nodectl firewall integrate docker")
 			}

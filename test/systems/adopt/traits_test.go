@@ -24,6 +24,10 @@ func TestSystemTwinsDualStack(t *testing.T) {
 	compareTwins(t, servers.NewDocker, forwardingBeforeDocker, forwardDropIPv6)
 }
 
+func TestSystemTwinsSavedRules(t *testing.T) {
+	compareTwins(t, servers.OldDocker, savedDrop)
+}
+
 func TestSystemTwinsWithoutForwarding(t *testing.T) {
 	compareTwins(t, servers.OldDocker, noForwarding)
 }
@@ -132,6 +136,29 @@ var forwardDropIPv6 = trait{
 		tw.with.Run("echo 'network dual 10.50.0.0/16 fd00:50::/112' >>/etc/nodenet/Nodefile; systemctl reload nodenet")
 		tw.with.Until("ip -6 address show nn-dual | grep fd00:50")
 		tw.sections = append(tw.sections, withIPv6)
+	},
+}
+
+// A rule in DOCKER-USER closes a published port. It is loaded before the network, as by iptables-persistent.
+var savedDrop = trait{
+	prepare: `printf '*filter\n:DOCKER-USER - [0:0]\n-A DOCKER-USER -i eth0 -p tcp --dport 7000 -j DROP\nCOMMIT\n' >/etc/rules.v4
+		` + unit("rules", "DefaultDependencies=no\nWants=network-pre.target\nBefore=network-pre.target",
+		"Type=oneshot\nExecStart=iptables-restore -n /etc/rules.v4"),
+	expect: []string{"path: neighbour lan to the published port: tcp * is closed"},
+	installed: func(tw *twins) {
+		const serve = " bb sh -c 'echo admin >/index.html; httpd -p 7001; exec httpd -f -p 7000'"
+		tw.with.Until("docker network inspect pods")
+		tw.with.Run(runContainer + "--name admin --network pods -p 8082:7000 -p 8083:7001" + serve)
+	},
+	rebooted: func(tw *twins) {
+		get := func(port string) error {
+			return tw.with.lan.Client("curl", "--noproxy", "*", "-sf", "-m", "2", "http://192.168.1.11:"+port).Run()
+		}
+		tw.s.Eventually("a port without a rule is open", servers.Soon, func() error { return get("8083") })
+		if get("8082") == nil {
+			tw.s.T().Error("the saved rule does not close the port of a container on nodenet's network")
+		}
+		tw.with.Run("docker rm -f admin")
 	},
 }
 

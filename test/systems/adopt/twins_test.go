@@ -46,8 +46,8 @@ type trait struct {
 	facts string
 	// expect are patterns for facts that both twins have from the installation on. They prove that the trait has its effect.
 	expect []string
-	// installed runs after the installation.
-	installed func(*twins)
+	// installed runs after the installation, and rebooted after the reboot that follows.
+	installed, rebooted func(*twins)
 }
 
 type twins struct {
@@ -124,6 +124,11 @@ func compareTwins(t *testing.T, docker servers.Docker, traits ...trait) {
 
 	tw.with.Reboot()
 	tw.without.Reboot()
+	for _, tr := range traits {
+		if tr.rebooted != nil {
+			tr.rebooted(tw)
+		}
+	}
 	tw.startMember()
 	tw.compare("a reboot")
 

@@ -92,12 +92,9 @@ func TestSystemHostFirewalls(t *testing.T) {
 	w := newSite(s, servers.BootWith(s, 2, "hosts-1", others, servers.NewDocker, servers.NewDocker))
 	host, peer := w.lan.Servers[0], w.lan.Servers[1]
 	host.Run("ufw allow from 192.168.1.0/24; ufw --force enable; dpkg -i /share/*.deb")
-	s.Want(peer.Run("iptables -I DOCKER-USER -s 203.0.113.0/24 -j DROP; dpkg -i /share/*.deb"), "your rules in DOCKER-USER")
+	peer.Run("iptables -I DOCKER-USER -s 203.0.113.0/24 -j DROP; dpkg -i /share/*.deb")
 	peer.Run("nodectl join " + host.Run("nodectl token 2>/dev/null"))
-	s.Want(peer.Run("nodectl runtime setup --skip-docker"), "your rules in DOCKER-USER") // as `node add` does
-	s.Reject(peer.Run("iptables -S DOCKER-USER"), "nodenet")
-	peer.Until("nodectl status | grep 'nodectl firewall integrate docker'")
-	peer.Run("nodectl firewall integrate docker")
+	peer.Until("iptables -S DOCKER-USER | grep nodenet")
 	peer.Until("docker network inspect pods")
 	w.start(peer, "db", "--network pods")
 
