@@ -40,6 +40,7 @@ func TestNewBlocksAreSteps(t *testing.T) {
 	p := c.plan(0)
 	bridge := &p.Links[slices.IndexFunc(p.Links, func(l link.Link) bool { return l.Name == "nn-pods" })]
 	bridge.Addrs, p.Networks[0].Blocks = append(bridge.Addrs, pfx("10.244.9.1/24")), append(p.Networks[0].Blocks, pfx("10.244.9.0/24"))
+	p.Sysctls = shareForwarding(p.Sysctls, ov.shared)
 	if ops, _, ok := ov.step(t.Context(), &p); !ok || ops != 2 {
 		t.Fatalf("step: %d operations, done: %t; want an address and a route", ops, ok)
 	}
