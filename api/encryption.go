@@ -45,10 +45,11 @@ type EncryptionRequest struct {
 
 // Encryption is the state of the cluster's encryption, as one node sees it.
 type Encryption struct {
-	Wanted      string               `json:"wanted"` // EncryptionOn or EncryptionOff
-	Phase       string               `json:"phase"`  // off, trial, carry, on
-	Range       netip.Prefix         `json:"range"`  // of the tunnel addresses
-	Port        uint16               `json:"port"`   // that this node needs, for TCP and UDP
+	Wanted      string               `json:"wanted"`             // EncryptionOn or EncryptionOff
+	Phase       string               `json:"phase"`              // off, trial, carry, on
+	Range       netip.Prefix         `json:"range"`              // of the tunnel addresses
+	Port        uint16               `json:"port"`               // that this node needs, for TCP and UDP
+	Required    bool                 `json:"required,omitempty"` // a path is public, and nobody chose off
 	Peers       []EncryptedPeer      `json:"peers,omitempty"`
 	Unencrypted []UnencryptedNetwork `json:"unencrypted,omitempty"`
 	Warning     string               `json:"warning,omitempty"` // about unencrypted traffic to public addresses

@@ -231,6 +231,7 @@ func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, 
 		node := &d.nodes[i]
 		remote, ok := ends[node.ID]
 		if !ok {
+			d.refuseUnencrypted(n, node)
 			continue
 		}
 		used, used6 := d.wayBack(n, node, remote)

@@ -16,6 +16,7 @@ import (
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 	"nodenet/overlay/link"
+	"nodenet/spec/word"
 )
 
 // With encryption, VXLAN runs between the nodes' tunnel addresses, inside one WireGuard device. Package mesh gives
@@ -107,6 +108,9 @@ func (d *deriver) ends(n *state.NetworkView) map[state.NodeID]netip.Addr {
 		if node.Self || node.ID == d.l.Self || node.State == state.Left || node.Left || node.Refused() || !end.IsValid() {
 			continue
 		}
+		if d.v.AwaitsEncryption(n, node) {
+			continue
+		}
 		if first, taken := holder[end]; taken {
 			delete(out, first)
 			continue
@@ -114,6 +118,23 @@ func (d *deriver) ends(n *state.NetworkView) map[state.NodeID]netip.Addr {
 		holder[end], out[node.ID] = node.ID, end
 	}
 	return out
+}
+
+// refuseUnencrypted rejects the packets for a node's blocks while they wait for encryption. They would take the
+// default route otherwise.
+func (d *deriver) refuseUnencrypted(n *state.NetworkView, node *state.NodeView) {
+	if node.ID == d.l.Self || !d.v.AwaitsEncryption(n, node) {
+		return
+	}
+	ranges := n.Ranges()
+	for _, b := range n.RoutedTo(node) {
+		for _, block := range []netip.Prefix{b.Prefix, b.Twin(&n.Network)} {
+			inside := func(p netip.Prefix) bool { return word.Inside(block, p) }
+			if b.Network == n.Name && block.IsValid() && slices.ContainsFunc(ranges, inside) {
+				d.unreachable(n, block)
+			}
+		}
+	}
 }
 
 // source returns the source address of a network's VXLAN packets; invalid: that of the route. While the cluster

@@ -18,7 +18,8 @@ func (c *cli) encryptionCmd() *cobra.Command {
 		Use:   "encryption",
 		Short: "Encrypt the traffic between the nodes",
 		Long: `Encrypt the traffic between the nodes with WireGuard. An encrypted cluster needs
-one port number, for TCP and UDP, and may have nodes behind NAT.`,
+one port number, for TCP and UDP, and may have nodes behind NAT. Encryption turns
+itself on when a path between nodes is public, unless you have run 'encryption off'.`,
 	}, c.encryptionOnCmd(), c.encryptionOffCmd(),
 		show(c, "status", "Show whether traffic is encrypted, and the path to each node", api.PathEncryption,
 			dated(encryptionText)))
@@ -56,7 +57,10 @@ func (c *cli) encryptionOffCmd() *cobra.Command {
 		Long: `Switch encryption off, for all nodes. Open connections survive if the nodes reach
 each other at their own addresses, on the ports for membership and VXLAN too. The
 command refuses if nodes are behind NAT, have the same address or need a relay.
-Devices lose access, and the command lists them.`,
+Devices lose access, and the command lists them.
+
+The cluster keeps this choice: public paths then stay unencrypted, also those to
+nodes that join later.`,
 	}
 	cmd.Flags().BoolVar(&q.Force, "force", false, "continue even if nodes may become unreachable or do not respond")
 	return c.encryptionVerb(cmd, q)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +19,9 @@ import (
 	"nodenet/daemon/node"
 	"nodenet/daemon/runtime/setup"
 	"nodenet/gossip/jointoken"
+	"nodenet/internal/control/nodeadd"
 	"nodenet/internal/lab"
+	"nodenet/spec"
 )
 
 func (c *cli) initCmd() *cobra.Command {
@@ -55,6 +58,9 @@ The host stays unchanged if it already uses the cluster's ports or address range
 --setup would break its containers. If the restarted daemon breaks the host's addresses,
 routes or DNS, it is stopped, and the node stays a member.
 
+If a path between the nodes is public, the cluster turns encryption on, which needs
+port 7947/udp. The command waits for that, and fails if the trial does.
+
 With a token from 'nodectl token --for HOST', the command waits up to two minutes
 until that token's issuer connects. With --key, this host takes the place of a lost
 node, and that node's devices keep their configuration.`,
@@ -85,11 +91,37 @@ node, and that node's devices keep their configuration.`,
 			o.Joining = func() { _, _ = fmt.Fprintf(c.err, "waiting for the token's issuer to connect to %s\n", t.Dial) }
 		}
 		hostchange.SurviveHangup()
-		if !*withSetup {
-			return node.Join(ctx, inLab(o), token)
+		var m *node.Membership
+		var err error
+		if *withSetup {
+			m, err = joinAndSetUp(ctx, hostchange.NewRuntimes(ctx, d, c.socket), inLab(o), token)
+		} else {
+			m, err = node.Join(ctx, inLab(o), token)
 		}
-		return joinAndSetUp(ctx, hostchange.NewRuntimes(ctx, d, c.socket), inLab(o), token)
+		if err == nil && m.Running {
+			m.Encrypted, err = c.awaitEncryption(ctx, d)
+		}
+		return m, err
 	}, c.membership)
+}
+
+// awaitEncryption waits until the public paths of the node that has joined are encrypted.
+func (c *cli) awaitEncryption(ctx context.Context, d *api.Client) (encrypted bool, _ error) {
+	if _, err := d.Status(ctx); err != nil { // the Nodefile may name another socket
+		c.notices([]string{"the state of encryption is not known: " + err.Error()})
+		return false, nil
+	}
+	on := api.EncryptionRequest{Wanted: api.EncryptionOn, Timeout: spec.Duration(nodeadd.EncryptionTime)}
+	return nodeadd.Joiner{
+		Status:     func() (api.Status, error) { return d.Status(ctx) },
+		Encryption: func() (api.Encryption, error) { return api.Get[api.Encryption](ctx, d, api.PathEncryption) },
+		SwitchOn: func() error {
+			p := &switchPrinter{w: c.err}
+			_, err := d.SwitchEncryption(ctx, on, func(e api.Encryption) { p.show(&e, time.Now()) })
+			return err
+		},
+		Report: func(text string) { _, _ = fmt.Fprintln(c.err, text) },
+	}.AwaitEncryption(ctx)
 }
 
 // joinAndSetUp checks both steps before it takes the first.

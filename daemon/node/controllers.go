@@ -315,6 +315,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 	rec.Speaker = n.bgp.record()
 	rec.Fitness = n.faults.Record()
 	rec.Shutdown = n.drains.Shutdown()
+	rec.PlainPaths = n.Store.Snapshot().View().PlainPaths()
 	rec.NoIngress = n.Config.Node.Ingress.Off
 	rec.WebUI = webui.Recorded(n.Store.Snapshot(), n.Self)
 	return rec

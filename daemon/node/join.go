@@ -14,6 +14,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/gossip/jointoken"
 	"nodenet/internal/base/systemd"
+	"nodenet/internal/state"
 )
 
 const unit = "nodenet.service"
@@ -62,6 +63,10 @@ func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 		if runs {
 			next = "restart the daemon now: it still has the old secret"
 		}
+		if m.publicPath {
+			notices = append(notices, fmt.Sprintf("the path to the cluster is public, so encryption is turned on unless "+
+				"`nodectl encryption off` was run: it needs port %d/udp and %[1]d/tcp", cfg.Cluster.SyncPort))
+		}
 		m.Notices = slices.Concat(m.Notices, notices, []string{next})
 		return m, nil
 	}
@@ -82,6 +87,7 @@ func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 		return nil, fmt.Errorf("the node has joined cluster %s, but its daemon is not ready: %w", m.Cluster, err)
 	}
 	m.Notices = append(m.Notices, notices...)
+	m.Running = true
 	return m, nil
 }
 
@@ -110,6 +116,7 @@ func redeem(ctx context.Context, o Options, key *identity.Identity, clusterID, t
 		return nil, err
 	}
 	m := membership(cfg, c)
+	m.publicPath = joinedInPublic(c)
 	if key != nil {
 		m.NodeID = string(key.ID)
 	}
@@ -117,6 +124,15 @@ func redeem(ctx context.Context, o Options, key *identity.Identity, clusterID, t
 		m.Endpoint = c.Endpoint
 	}
 	return m, errors.Join(statedir.ForgetLeaving(dir), statedir.Release(dir))
+}
+
+// joinedInPublic reports whether this host or the token's issuer, the first seed, has a public address.
+func joinedInPublic(c *identity.Cluster) bool {
+	var issuer netip.AddrPort
+	if len(c.Seeds) > 0 {
+		issuer, _ = netip.ParseAddrPort(c.Seeds[0]) // it may be a name
+	}
+	return state.IsPublic(c.Addr) || state.IsPublic(issuer.Addr())
 }
 
 // installKey gives a host the identity of a lost node. A member keeps its own: its records would lose their owner.

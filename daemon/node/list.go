@@ -69,7 +69,7 @@ func (n *Node) list() []part {
 		{name: events.CutLine, status: ofView(n.events.CutStatus)},
 		{name: "switch", run: n.encryption.Run, status: ofView(n.encryption.Status), handlers: n.encryption.Handlers},
 		{name: "trials", run: n.encryption.RunTrials},
-		{name: "unencrypted", status: ofView(encryption.Warning)},
+		{name: "unencrypted", run: n.encryption.RunAutomatic, status: ofView(encryption.Warning)},
 		{name: "trust", run: n.boundary.RunDefaults, status: ofView(n.boundary.Status)},
 		{name: "node names", run: n.boundary.RunPins, status: ifAny(n.boundary.PinStatus)},
 		{name: "ports", run: n.ports.Run, status: ifAny(n.ports.Status)},

@@ -56,7 +56,7 @@ func waysOf(v *state.View, l overlay.Local, p *overlay.Plan) []tunnel.Way {
 			continue
 		}
 		for j := range v.Networks {
-			if nw := &v.Networks[j]; nw.Encapsulates() && nw.Overlay != spec.OverlayAuto {
+			if nw := &v.Networks[j]; nw.Encapsulates() && nw.Overlay != spec.OverlayAuto && !v.AwaitsEncryption(nw, n) {
 				add(w, nw, overlay.ViaTunnel)
 			}
 		}

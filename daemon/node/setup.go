@@ -188,11 +188,14 @@ type Membership struct {
 	SecretFile string   `json:"secretFile"`
 	Seeds      []string `json:"seeds,omitempty"`
 	Endpoint   string   `json:"endpoint,omitempty"`  // at which the token's issuer reached this node
-	Encrypted  bool     `json:"encrypted,omitempty"` // by init
+	Encrypted  bool     `json:"encrypted,omitempty"` // by init, or for a public path
 	Notices    []string `json:"notices,omitempty"`   // problems of this host; see hostNotices
 	DryRun     bool     `json:"dryRun,omitempty"`    // the node has not joined
 
 	Runtimes []setup.Runtime `json:"runtimes,omitempty"` // that were set up afterwards
+
+	Running    bool `json:"-"` // Join has restarted the daemon
+	publicPath bool // the join's connection had a public address at either end
 }
 
 // Init makes a cluster of one in the state directory: secret, ID and ring. An

@@ -39,7 +39,7 @@ type Encryption struct {
 	Range  netip.Prefix `json:"range" cbor:"3,keyasint"` // of the nodes' tunnel addresses
 	// Force lets the present switch go on without nodes that do not follow.
 	Force bool `json:"force,omitempty" cbor:"4,keyasint,omitempty"`
-	// Failure says why the last trial failed, until the next one.
+	// Failure says why the last trial failed, until one succeeds or the operator chooses.
 	Failure string `json:"failure,omitempty" cbor:"5,keyasint,omitempty"`
 }
 

@@ -80,6 +80,9 @@ type Node struct {
 	WebUI WebUIService `cbor:"37,keyasint,omitempty" json:",omitzero"`
 	// NoIngress is set if the node has `ingress off`.
 	NoIngress bool `cbor:"38,keyasint,omitempty" json:",omitzero"`
+	// PlainPaths is set if the node has used public paths without encryption, before the upgrade or after `encryption
+	// off`. Traffic between two such nodes goes on until encryption is on.
+	PlainPaths bool `cbor:"39,keyasint,omitempty" json:",omitzero"`
 }
 
 // MaxCarried bounds Node.Carries.

@@ -23,7 +23,19 @@ func (n *NodeView) behindNAT() bool { return n.WireGuard != nil && n.WireGuard.N
 // SpansSites reports whether the cluster is encrypted and its nodes are not all in one private, routed network.
 func (v *View) SpansSites() bool {
 	return v.Encryption.Phase != PhaseOff && len(v.Nodes) > 1 &&
-		slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return n.behindNAT() || !OfSite(n.Advertise) })
+		slices.ContainsFunc(v.Nodes, func(n NodeView) bool {
+			return n.behindNAT() || !OfSite(n.Advertise) || IsPublic(n.Underlay)
+		})
+}
+
+// isOwnSite reports whether an address is a node's own public one. The subnet around it is no site, because the
+// provider's switch would see the packets. A global IPv6 address at home or in a private cluster is on an ordinary LAN.
+// A node of the baseline translates no alias for such an address.
+func (v *View) isOwnSite(n *NodeView, a netip.Addr) bool {
+	if n == nil || !IsPublic(a) || !n.hasAddr(a) || !n.encryptsPublicPaths() {
+		return false
+	}
+	return a.Is4() || !n.behindNAT() && v.sites == sitesInferred
 }
 
 // addrsIn returns the node's addresses on LANs that overlap a prefix.
@@ -81,6 +93,8 @@ func (v *View) SiteOf(p netip.Prefix, via string) (s Site) {
 		}
 	case anchor == nil:
 		s.Problem = fmt.Sprintf("its node %s is no member of the cluster", word.Shown(via))
+	case p.IsSingleIP() && v.isOwnSite(anchor, p.Addr()):
+		s.Members = []*NodeView{anchor}
 	case slices.Contains(s.Members, anchor):
 		s.Members = slices.DeleteFunc(s.Members, func(n *NodeView) bool { return !sharesLAN(anchor, n, p) })
 	default: // behind the site's router

@@ -64,6 +64,11 @@ func (s *ServiceView) HasSites() bool {
 	return s != nil && s.sited && slices.ContainsFunc(s.Backends, func(b BackendOf) bool { return b.Site != nil })
 }
 
+// hasPublicBackend reports whether a backend may be at a node's public address. The service may be nil.
+func (s *ServiceView) hasPublicBackend() bool {
+	return s != nil && slices.ContainsFunc(s.Backends, func(b BackendOf) bool { return IsPublic(b.Addr) })
+}
+
 // InSites reports whether a service with a backend at a site differs.
 func (c *Changes) InSites() bool {
 	return c.All || slices.ContainsFunc(c.Services, func(s Change[ServiceView]) bool { return s.Old.HasSites() || s.New.HasSites() })
@@ -105,12 +110,14 @@ func (d *derivation) sitesStep() {
 	default:
 		d.sites = sitesNamed
 	}
-	if d.sites == sitesOff && d.old.sites == sitesOff {
+	d.encrypting = d.Encryption.Phase != PhaseOn && !d.Encryption.Declined() && d.HasPublicPath()
+	encrypting := d.encrypting || d.old.encrypting
+	if d.sites == sitesOff && d.old.sites == sitesOff && !encrypting {
 		return
 	}
-	all := d.sites == sitesInferred || d.sites != d.old.sites || d.changed.Networks
+	all := encrypting || d.sites == sitesInferred || d.sites != d.old.sites || d.changed.Networks
 	for key := range d.sited.all() {
-		if all || d.old.Service(key).HasSites() {
+		if s := d.old.Service(key); all || s.HasSites() || s.hasPublicBackend() {
 			d.dirty.services[key] = true
 		}
 	}
@@ -150,11 +157,22 @@ func (d *derivation) locateEndpoint(sv *ServiceView, b *BackendOf, e *EndpointVi
 
 // locate sets the site of a backend. via is the node that its declaration names, owner the one that runs it.
 func (d *derivation) locate(sv *ServiceView, b *BackendOf, via string, owner NodeID) {
-	if via == "" && !OfSite(b.Addr) && b.Addr.Is4() {
+	host := d.publicHost(b, via, owner)
+	if via == "" && host == nil && !OfSite(b.Addr) && b.Addr.Is4() && owner == "" {
 		return
 	}
 	sv.sited = true
+	if host != nil && d.encrypting && d.EncryptedOnly(host) && (b.Ready || b.Draining) {
+		b.Ready = false
+		b.Draining = false
+		b.Why = "the path to " + host.Name + " waits for encryption"
+	}
 	switch {
+	case d.sites != sitesOff && d.isOwnSite(host, b.Addr):
+		d.routeTo(sv, b, Site{Members: []*NodeView{host}})
+		return
+	case via == "" && !OfSite(b.Addr) && b.Addr.Is4():
+		return
 	case via != "" && d.sites == sitesOff:
 		b.Site = &BackendSite{Here: true, Problem: "a node can be named only in an encrypted cluster"}
 		return
@@ -177,6 +195,29 @@ func (d *derivation) locate(sv *ServiceView, b *BackendOf, via string, owner Nod
 	case len(site.Members) == 0:
 		return
 	}
+	d.routeTo(sv, b, site)
+}
+
+// publicHost returns the node that has a backend's public address, or nil. This node comes first, since several may
+// have an anycast address.
+func (d *derivation) publicHost(b *BackendOf, via string, owner NodeID) *NodeView {
+	if !IsPublic(b.Addr) {
+		return nil
+	}
+	host := cmp.Or(owner, b.Host)
+	if host == "" && via != "" { // the named node may be at another site
+		host = d.hostOf("", &spec.Backend{Addr: b.Addr})
+	}
+	for _, id := range []NodeID{d.Self, host} {
+		if n := d.NodeByID(id); n != nil && host != "" && n.hasAddr(b.Addr) {
+			return n
+		}
+	}
+	return nil
+}
+
+// routeTo sets the paths to a backend at a site. Without any, the backend is not ready.
+func (d *derivation) routeTo(sv *ServiceView, b *BackendOf, site Site) {
 	s := &BackendSite{Here: site.Has(d.Self), Problem: site.Problem}
 	if s.Here && s.Problem == "" && len(site.Members) < len(d.Nodes) {
 		s.Inbound = aliasOf(sv.Key(), b, d.Self)

@@ -70,17 +70,18 @@ type View struct {
 	Refusals []Refusal
 	Invalid  []InvalidRecord // sorted by kind, class, owner, key; nothing else shows them
 
-	nodeAt    map[NodeID]int // index in Nodes
-	marks     *markCache     // shared by views with the same members; nil: none
-	drained   []*NodeView
-	sites     siteMode
-	sited     tree[string]        // the keys of services with ServiceView.sited
-	external  tree[string]        // the keys of services with Addresses
-	noWeb     bool                // it is known that no node has a Web
-	noShared  bool                // it is known that no node shares an address; see SharesAddresses
-	endpoints tree[*EndpointView] // by network, address, ID
-	byOwner   tree[*EndpointView] // by owner, ID
-	services  tree[*ServiceView]  // by key
+	nodeAt     map[NodeID]int // index in Nodes
+	marks      *markCache     // shared by views with the same members; nil: none
+	drained    []*NodeView
+	sites      siteMode
+	encrypting bool                // a public path is neither encrypted yet nor chosen to be plain
+	sited      tree[string]        // the keys of services with ServiceView.sited
+	external   tree[string]        // the keys of services with Addresses
+	noWeb      bool                // it is known that no node has a Web
+	noShared   bool                // it is known that no node shares an address; see SharesAddresses
+	endpoints  tree[*EndpointView] // by network, address, ID
+	byOwner    tree[*EndpointView] // by owner, ID
+	services   tree[*ServiceView]  // by key
 
 	deriver *deriver // whose revisions these are; nil: of none
 	steps   []*step  // how it came to be, oldest first

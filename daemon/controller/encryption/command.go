@@ -69,6 +69,10 @@ func (s *Switch) Want(ctx context.Context, q api.EncryptionRequest) error {
 		if e.Wanted != on {
 			e.Wanted, e.Force, e.Failure = on, false, ""
 		}
+		if !on { // the record of the choice; see state.Encryption.Declined
+			e.Range = cmp.Or(e.Range, state.DefaultTunnelRange)
+			e.Failure = ""
+		}
 		e.Force = (e.Force || q.Force) && !arrived(e)
 		ops := put(e)
 		ops[0].Intent = on && arrived(e) // it must win over an earlier `encryption off` that has not arrived
@@ -204,6 +208,9 @@ func (s *Switch) Await(ctx context.Context, q api.EncryptionRequest, report func
 		v, p := sn.View(), s.summary(sn)
 		p.Done = false
 		switch {
+		case q.Wanted == api.EncryptionOff && p.Failure != "":
+			p.Error = "an automatic trial has replaced the command: run it again"
+			return p
 		case p.Wanted != q.Wanted && p.Failure != "":
 			p.Error = "the trial failed, and encryption stays off: " + p.Failure
 			return p

@@ -2,7 +2,7 @@
 //
 // A command only writes what is wanted into the cluster's record. One node (placement.Chosen) then moves the
 // record's phase, a step at a time, when all nodes have applied the present one. So a switch outlives its command
-// and any single node.
+// and any single node. Where a path between members is public, that node asks for encryption itself.
 package encryption
 
 import (
@@ -117,7 +117,7 @@ func (s *Switch) summary(sn *state.Snapshot) api.Encryption {
 	e := v.Encryption
 	out := api.Encryption{
 		Wanted: goal(e), Phase: e.Phase.String(), Range: cmp.Or(e.Range, state.DefaultTunnelRange), Port: s.port(v),
-		Failure: e.Failure, Unencrypted: unencrypted(sn), Done: arrived(e),
+		Failure: e.Failure, Unencrypted: unencrypted(sn), Done: arrived(e), Required: v.RequiresEncryption(),
 	}
 	if !e.Wanted {
 		for _, d := range v.Devices {

@@ -1,11 +1,10 @@
 package encryption
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
+	"strings"
 
 	"nodenet/api"
 	"nodenet/internal/health"
@@ -37,21 +36,14 @@ func unencrypted(sn *state.Snapshot) (list []api.UnencryptedNetwork) {
 	return list
 }
 
-// sharedSpace is for carriers' NAT (RFC 6598). VPNs such as Tailscale use it too.
-var sharedSpace = netip.MustParsePrefix("100.64.0.0/10")
-
-func public(a netip.Addr) bool {
-	return a.IsGlobalUnicast() && !a.IsPrivate() && !sharedSpace.Contains(a)
-}
-
 // exposed names the public addresses to which this node sends its workloads' packets unencrypted; empty: none.
 // curable says that encryption would cover some of them.
 func exposed(v *state.View) (text string, curable bool) {
 	var networks, peers, remotes []string
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if a := cmp.Or(n.Underlay, n.Advertise); !n.Self && public(a) {
-			peers = append(peers, fmt.Sprintf("%s (%s)", n.Name, a))
+		if v.IsPublicPath(n) && !v.EncryptedOnly(n) {
+			peers = append(peers, fmt.Sprintf("%s (%s)", n.Name, n.UnderlayAddr()))
 		}
 	}
 	for i := range v.Networks {
@@ -61,7 +53,7 @@ func exposed(v *state.View) (text string, curable bool) {
 		}
 		before := len(remotes)
 		for _, a := range n.Remotes {
-			if public(a) {
+			if state.IsPublic(a) {
 				remotes = append(remotes, a.String())
 			}
 		}
@@ -77,18 +69,58 @@ func exposed(v *state.View) (text string, curable bool) {
 		word.List(append(peers, slices.Compact(remotes)...), 3)), curable
 }
 
-var unencryptedTraffic = health.Warning("unencrypted")
+var (
+	unencryptedTraffic = health.Warning("unencrypted")
+	encryptionPending  = health.Warning("encryption-pending")
+	encryptionRequired = health.Failure("encryption-required")
+)
 
-// Warning returns the line of `status` about unencrypted traffic to public addresses. It is never red: the way
-// there may be a private one.
+// awaiting names the members to which this node sends no workload's packet until encryption carries it.
+func awaiting(v *state.View) (names []string) {
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; v.Encryption.Phase < state.PhaseCarry && v.EncryptedOnly(n) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// Warning returns the line of `status` about public paths without encryption. It is red if the cluster has not been
+// able to encrypt them, until it can or the operator chooses.
 func Warning(v *state.View) (r health.Report) {
+	e := v.Encryption
 	text, curable := exposed(v)
+	blocked := ""
+	if names := awaiting(v); len(names) > 0 {
+		blocked = "workload traffic to " + word.List(names, 3) + " waits for encryption"
+	}
+	if v.RequiresEncryption() && e.Phase < state.PhaseCarry && (!e.Wanted || e.Failure != "") {
+		facts := []string{"a path between the nodes is public, and encryption is not on", blocked, text, obstacle(v)}
+		facts = slices.DeleteFunc(facts, func(fact string) bool { return fact == "" })
+		r.Add(encryptionRequired, "", strings.Join(facts, "; "),
+			"run `nodectl encryption on`, or accept unencrypted traffic with `nodectl encryption off`")
+		return r
+	}
+	if blocked != "" {
+		r.Add(encryptionPending, "", blocked, "see `nodectl encryption status`")
+	}
 	fix := ""
-	if curable && !v.Encryption.Wanted {
+	if curable && !e.Wanted {
 		fix = "run `nodectl encryption on`"
 	}
 	if text != "" {
 		r.Add(unencryptedTraffic, "", text, fix)
 	}
 	return r
+}
+
+// obstacle says why encryption has not turned itself on; empty: it is about to.
+func obstacle(v *state.View) string {
+	if v.Encryption.Failure != "" {
+		return "the last trial failed: " + v.Encryption.Failure
+	}
+	if names := absent(v); len(names) > 0 {
+		return "the trial waits for " + word.List(names, maxNamed)
+	}
+	return ""
 }

@@ -116,7 +116,7 @@ func (s *Switch) advance(ctx context.Context, from state.Version, next state.Enc
 	})
 	switch {
 	case err != nil || !written:
-	case next.Failure != "":
+	case next.Failure != "" && !next.Wanted:
 		s.Log.Warn("encryption: trial failed", "reason", next.Failure)
 	default:
 		s.Log.Info("encryption: next phase", "phase", next.Phase.String(), "wanted", goal(next))
@@ -147,6 +147,9 @@ func (s *Switch) decide(ctx context.Context, v *state.View, sv *survey) (state.E
 		e.Phase++
 	} else {
 		e.Phase--
+	}
+	if trying {
+		e.Failure = ""
 	}
 	e.Force = e.Force && !arrived(e)
 	return e, nil

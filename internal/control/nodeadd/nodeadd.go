@@ -166,6 +166,9 @@ func (r *run) add(ctx context.Context, h *host) error {
 		return nil
 	}
 	h.report("checking the connection to the other nodes")
+	if err := h.awaitEncryption(ctx); err != nil {
+		return err
+	}
 	return verify(ctx, h.status, h.report)
 }
 
