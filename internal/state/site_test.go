@@ -15,7 +15,7 @@ func siteView(self NodeID) *View {
 	node := func(name string, nat bool, router byte, addrs ...string) NodeView {
 		n := NodeView{ID: NodeID(name), Self: NodeID(name) == self, State: Alive, WireGuard: &WireGuard{NAT: nat},
 			Blocks: []Block{{Network: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/24")}},
-			Node:   Node{Name: name, Router: []byte{2, 0, 0, 0, 0, router}}}
+			Node:   Node{Name: name, Features: Features(), Router: []byte{2, 0, 0, 0, 0, router}}}
 		for _, a := range addrs {
 			n.LANs = append(n.LANs, LAN{Addr: netip.MustParsePrefix(a)})
 		}
@@ -32,6 +32,7 @@ func siteView(self NodeID) *View {
 			node("home2", true, 2, "192.168.1.12/24", "172.17.0.1/16"),
 			node("rack1", false, 3, "198.51.100.1/24", "10.0.0.1/24", "2001:db8:2::1/64"),
 			node("rack2", false, 4, "203.0.113.1/24", "10.0.0.2/24"),
+			node("rack3", false, 3, "198.51.100.3/24"),
 			node("vps", false, 5, "192.0.2.1/24"),
 		}}, nil, nil)
 }
@@ -55,6 +56,11 @@ func TestSiteOfBackend(t *testing.T) {
 		"IPv6 at home, IPv4 tunnels":   {"vps", "2001:db8:1::50", "", "this node and home1 share no encrypted network of its IP version"},
 		"public IPv6":                  {"vps", "2001:db8:2::50", "", "no site"},
 		"public IPv4":                  {"home1", "198.51.100.9", "", "no site"},
+		"a node's public IPv4":         {"vps", "198.51.100.1", "", "through rack1"},
+		"from its subnet":              {"rack3", "198.51.100.1", "", "through rack1"},
+		"with its neighbour named":     {"rack3", "198.51.100.1@rack3", "", "through rack1"},
+		"on that node":                 {"rack1", "198.51.100.1", "", "here"},
+		"a node's public IPv6":         {"vps", "2001:db8:2::1", "", "this node and rack1 share no encrypted network of its IP version"},
 		"a workload":                   {"vps", "10.244.0.7", "", "no site"},
 	} {
 		v := siteView(NodeID(tt.self))
@@ -65,7 +71,7 @@ func TestSiteOfBackend(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := BackendOf{Addr: x.Addr, Ready: true}
+		b := BackendOf{Addr: x.Addr, Ready: true, Host: v.hostOf("", &x)}
 		(&derivation{View: v}).locate(new(ServiceView), &b, x.Via, "")
 		got := b.Why
 		switch {
@@ -77,7 +83,7 @@ func TestSiteOfBackend(t *testing.T) {
 			var by []string
 			for _, p := range b.Site.Paths {
 				by = append(by, string(p.Gateway))
-				at := BackendOf{Addr: x.Addr, Ready: true}
+				at := BackendOf{Addr: x.Addr, Ready: true, Host: b.Host}
 				(&derivation{View: siteView(p.Gateway)}).locate(new(ServiceView), &at, x.Via, "")
 				if !AliasRange.Contains(p.Alias) || at.Site.Inbound != p.Alias {
 					t.Errorf("%s: sends to %s, and %s translates %s", name, p.Alias, p.Gateway, at.Site.Inbound)

@@ -70,6 +70,7 @@ func withCluster(t *testing.T, size int, test func(*cluster)) {
 		for _, n := range c.nodes {
 			running.Go(func() { _ = n.Run(ctx) })
 			running.Go(func() { _ = n.RunTrials(ctx) })
+			running.Go(func() { _ = n.RunAutomatic(ctx) })
 		}
 		running.Go(func() {
 			for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {

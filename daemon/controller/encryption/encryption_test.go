@@ -33,8 +33,8 @@ func TestOnAndOff(t *testing.T) {
 		withCluster(t, size, func(c *cluster) {
 			n := c.nodes[size-1]
 			n.want(off)
-			if _, written := n.Store.Snapshot().Get(state.EncryptionID); written {
-				t.Error("a command without an effect has written the record")
+			if !n.record().Declined() {
+				t.Error("the choice is not recorded")
 			}
 			end, phases := n.run(on)
 			if !end.Done || len(end.Peers) != size-1 || len(end.Skipped) > 0 || !slices.Contains(phases, "carry") {

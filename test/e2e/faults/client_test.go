@@ -84,6 +84,9 @@ ip route add default via 2001:db8:2::1`)
 ip address add 2001:db8:1::%x/64 dev eth0 nodad
 ip route add default via 2001:db8:1::1`, 0x10+i))
 			}
+			if six { // that underlay is public
+				s.Run("node1", "nodectl encryption off")
+			}
 			for i := 1; i <= 3 && six; i++ { // plain routes need an IPv6 underlay for IPv6
 				kill(t, s, nodeName(i), unix.SIGTERM)
 				s.Shell(nodeName(i), fmt.Sprintf(`sed -i 's|10.244.0.0/16|%s|; s|^node .*{|&\n    underlay 2001:db8:1::%x|' %s/Nodefile`,

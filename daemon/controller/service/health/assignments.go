@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -174,6 +175,10 @@ func standIn(v *state.View, b *state.BackendOf, key string) state.NodeID {
 // checker is the node that checks a backend for all, other than its own: a member of its site, if it has one.
 func checker(v *state.View, b *state.BackendOf, key string) state.NodeID {
 	may := func(o *state.NodeView) bool { return o != nil && o.ID != b.Node && o.Available() }
+	if host := v.NodeByID(b.RunsOn()); b.Site == nil && host != nil && state.IsPublic(b.Addr) &&
+		slices.Contains(host.HostAddrs(), b.Addr) && v.RequiresEncryption() { // there is no tunnel to it yet
+		return placement.Chosen(v, key, func(o *state.NodeView) bool { return o.ID == host.ID && may(o) })
+	}
 	if b.Site == nil || b.Site.Here && len(b.Site.Gateways) == 0 { // its site is unknown
 		return placement.Chosen(v, key, may)
 	}
