@@ -60,8 +60,9 @@ func TestSiteOfBackend(t *testing.T) {
 		"from its subnet":              {"rack3", "198.51.100.1", "", "through rack1"},
 		"with its neighbour named":     {"rack3", "198.51.100.1@rack3", "", "through rack1"},
 		"on that node":                 {"rack1", "198.51.100.1", "", "here"},
-		"a node's public IPv6":         {"vps", "2001:db8:2::1", "", "this node and rack1 share no encrypted network of its IP version"},
-		"a workload":                   {"vps", "10.244.0.7", "", "no site"},
+		"a node's public IPv6": {"vps", "2001:db8:2::1", "",
+			"this node and rack1 share no encrypted network of its IP version"},
+		"a workload": {"vps", "10.244.0.7", "", "no site"},
 	} {
 		v := siteView(NodeID(tt.self))
 		if n := v.NodeByID(NodeID(tt.dead)); n != nil {

@@ -20,7 +20,7 @@ func TestSystemUpgradeEncryptsPublicPath(t *testing.T) {
 	must(t, err)
 	for i := 1; i <= 2; i++ {
 		c.Run(fmt.Sprint("node", i), fmt.Sprintf("ip address add 198.51.100.%d/24 dev eth0", i))
-		c.AddNodeSetting(i, fmt.Sprint("underlay 198.51.100.", i))
+		c.AddNodeSetting(i, fmt.Sprintf(`advertise 192.168.1.1%d\nunderlay 198.51.100.%[1]d`, i))
 	}
 	c.Run(scenario.Machine, c.program+" lab --name demo workload add node1 client")
 	c.Run(scenario.Machine, c.program+" lab --name demo workload add node2 web --serve 80")
