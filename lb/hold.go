@@ -140,8 +140,15 @@ func (h *hold) tables(t *Table, full nft.Ruleset) (out []nft.TableSpec) {
 }
 
 // fill makes the tables those for a table and its complete ruleset.
-func (h *hold) fill(t *Table, full nft.Ruleset) error {
-	next, needed := layOut(h.tables(t, full))
+func (h *hold) fill(t *Table, full nft.Ruleset) error { return h.fillAs(unaltered, t, full) }
+
+// fillAs is fill with the tables in a form.
+func (h *hold) fillAs(f form, t *Table, full nft.Ruleset) error {
+	tables := h.tables(t, full)
+	for i := range tables {
+		tables[i] = f(tables[i])
+	}
+	next, needed := layOut(tables)
 	var o nft.Ops
 	for i, is := range needed {
 		was := &h.layout.tables[i]

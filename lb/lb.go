@@ -115,10 +115,12 @@ type LB struct {
 	changed   time.Time  // when the kernel was last changed
 	strangers []stranger // newest ones
 	ended     time.Time  // when flows were ended last; zero: all are forgotten
+	filtered  filterState
 
 	// Owned by Run.
 	index    *index         // as the kernel is; nil: unknown, observe first
 	applied  *state.View    // the last one that reached the kernel
+	judged   *state.View    // the last one whose filters did
 	expected uint32         // generation of the ruleset after our last transaction, unless others came between
 	listed   uint32         // generation at which our rules were last listed and found intact
 	checked  uint32         // expected when checkFirewalls began last
@@ -244,14 +246,19 @@ func (b *LB) StopCache() { b.cache.Stop() }
 
 // pass makes the kernel hold what is wanted, if anything may have changed.
 func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again time.Duration, err error) {
+	want = &desired{want.v, want.l}
+	complete := false
+	defer func() { // also after a panic
+		if !complete {
+			b.failClosed(want)
+		}
+	}()
 	first := b.compared.IsZero()
 	b.serveSelfCheck()
 	b.lookAtOthers(why)
-	want = &desired{want.v, want.l}
 	want.l.foreignMarks = b.others.Marks || b.others.legacy
 	if why == reconcile.Changed || b.index == nil || b.index.base.foreignMarks != want.l.foreignMarks || !b.verify(why) {
 		if err := b.apply(want); err != nil {
-			b.index = nil // how much of it was done is unknown: list the tables again
 			return 0, err
 		}
 	}
@@ -275,6 +282,8 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 			again = d
 		}
 	}
+	complete = true
+	b.setFilterState(filterState{loaded: true, rev: want.v.Rev})
 	return again, nil
 }
 
@@ -363,9 +372,6 @@ func (b *LB) apply(want *desired) error {
 	if b.inherited != nil {
 		b.index = nil // it lacks the inherited elements
 	}
-	if !want.l.Stale {
-		b.inherited = nil
-	}
 	if b.index != nil {
 		// Before the index is changed: until then it is what the kernel should have.
 		if g, err := k.Generation(); err == nil && g != b.expected && !b.unchanged(g) {
@@ -404,9 +410,7 @@ func (b *LB) apply(want *desired) error {
 	if err := b.keepHold(now); err != nil {
 		return err
 	}
-	b.recheck(b.applied, now, b.missedPolicies(want) || b.lapsed)
-	b.recheckDevices(b.applied, want.v)
-	b.lapsed = false
+	b.recheckFlows(want, now)
 	// First, so that clients see the end of a connection: it returns through a flow
 	// that is forgotten.
 	b.loopback.Set(now.pub.proxied())
@@ -432,6 +436,14 @@ func (b *LB) apply(want *desired) error {
 	}
 	b.mu.Unlock()
 	return nil
+}
+
+// recheckFlows follows each change of the filters in the kernel.
+func (b *LB) recheckFlows(want *desired, now *index) {
+	b.recheck(b.judged, now, b.missedPolicies(want) || b.lapsed)
+	b.recheckDevices(b.judged, want.v)
+	b.lapsed = false
+	b.judged = want.v
 }
 
 // transact applies ops to the ruleset of generation before. While it applies many,
@@ -480,17 +492,30 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 	had := slotsObserved(have)
 	now := newIndex(want.v, want.l, had)
 	next := now.table()
-	rs := next.full()
-	if b.applied == nil && b.inherited == nil && want.l.Stale {
-		b.inherited = inherit(have, rs)
-	} else if !want.l.Stale && want.l.Unrecorded {
-		b.inherited = inheritUnrecorded(have, rs, now.pol)
-	}
-	rs = b.inherited.keep(rs)
+	rs := b.withInherited(want, have, next.full(), now.pol)
 	now.layout, _ = layOut(rs.Tables)
 	ops := diffRuleset(b.opt.Kernel, have, rs)
-	b.lapsed = b.lapsed || len(have) < len(rs.Tables) && (b.applied == nil || b.hold == nil)
+	b.noteLapse(have, rs)
 	return now, ops, everything(&next, had), nil
+}
+
+// withInherited returns a complete ruleset with the restrictions that the kernel has to keep. It changes rs.
+func (b *LB) withInherited(want *desired, have []nft.Observed, rs nft.Ruleset, pol *policyIndex) nft.Ruleset {
+	switch {
+	case want.l.Stale && b.judged == nil && b.inherited == nil:
+		b.inherited = inherit(have, rs)
+	case want.l.Stale:
+	case want.l.Unrecorded:
+		b.inherited = inheritUnrecorded(have, rs, pol)
+	default:
+		b.inherited = nil
+	}
+	return b.inherited.keep(rs)
+}
+
+// noteLapse records that flows may have begun without filters.
+func (b *LB) noteLapse(have []nft.Observed, rs nft.Ruleset) {
+	b.lapsed = b.lapsed || len(have) < len(rs.Tables) && (b.judged == nil || b.hold == nil)
 }
 
 // Cleanup deletes the tables inet nodenet and bridge nodenet of the calling

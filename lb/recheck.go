@@ -134,7 +134,7 @@ func compareEndpoints(was, now *state.View) (out []state.Change[state.EndpointVi
 // missedPolicies reports whether the first sync after a start has brought other policies than the saved ones. Call it
 // once for each applied view.
 func (b *LB) missedPolicies(want *desired) bool {
-	if b.applied == nil && want.l.Stale {
+	if b.judged == nil && want.l.Stale {
 		b.saved = new(want.v.Policies)
 	}
 	if b.saved == nil || want.l.Stale {

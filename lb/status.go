@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"nodenet/internal/health"
@@ -15,7 +16,7 @@ func fixFor(err error) string {
 	switch {
 	case errors.Is(err, nft.ErrNoPermission):
 		return "run as root or with CAP_NET_ADMIN in this network namespace; if `nft list table inet nodenet` shows " +
-			"the flag owner, end the program that it names"
+			"the flag owner, end the program that it names; newer kernels refuse some rules in an unprivileged container"
 	case errors.Is(err, nft.ErrNotSupported):
 		return "load nf_tables, nft_nat, nft_masq, nft_fib_inet, nft_numgen, nft_hash and nft_reject_inet (kernel " +
 			"5.9 or newer)"
@@ -26,6 +27,9 @@ func fixFor(err error) string {
 var (
 	lbNotice      = health.Warning("lb-notice")
 	fastTunnelOff = health.Warning("fast-tunnel-off")
+
+	filtersOnly      = health.Failure("filters-only", health.NotApplied.Name)
+	filtersNotLoaded = health.Failure("filters-not-loaded")
 )
 
 // Status reports the newest outcome.
@@ -38,12 +42,25 @@ func (b *LB) Status() health.Report {
 	if !b.changed.IsZero() {
 		s.Summary += ", applied " + ago(time.Since(b.changed)) + " ago"
 	}
+	b.filtered.addStatus(&s)
 	b.addCacheStatus(&s)
 	s.AddEach(lbNotice, warnings, "")
 	s.Problems = append(s.Problems, b.refusals.current()...)
 	b.AddStatus(&s)
 	return s
 }
+
+func (f filterState) addStatus(s *health.Report) {
+	switch {
+	case f.err != nil:
+		s.Add(filtersNotLoaded, "", "trust and policies are not applied, so no interface is created: "+oneLine(f.err),
+			fixFor(f.err))
+	case f.alone:
+		s.Add(filtersOnly, "", "trust and policies are in force, but services, ports and masquerade are not updated", "")
+	}
+}
+
+func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 func (b *LB) addCacheStatus(s *health.Report) {
 	cache := b.cache.Status()

@@ -147,9 +147,12 @@ func (o *Overlay) WaitBridge(ctx context.Context, i *spec.Interface) error {
 	return err
 }
 
-// waitBridge returns the bridge when it is up and carries the gateway address, if
+// waitBridge returns the bridge when the filters guard it, and it is up and carries the gateway address, if
 // the plan has it there.
 func (o *Overlay) waitBridge(ctx context.Context, k *netlinkKernel, i *spec.Interface) (netlink.Link, error) {
+	if err := o.awaitGateFor(ctx, i.Network); err != nil {
+		return nil, err
+	}
 	for {
 		passed := o.loop.Passed()
 		gateway, device, foreign, lan := netip.Prefix{}, i.Bridge, false, false

@@ -2,12 +2,8 @@ package overlay
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -156,36 +152,6 @@ func (d *deriver) overhead(n *state.NetworkView) int {
 	}
 	return tunnelOverhead(d.l.Underlay)
 }
-
-// gateWait bounds how long a pass waits for the packet rules. It fails then, and is tried again.
-const gateWait = 10 * time.Second
-
-// awaitGate returns once the kernel drops unencrypted packets for all tunnels of the plan that must not get any. A
-// VXLAN device accepts them from anybody as soon as it is up.
-func (o *Overlay) awaitGate(ctx context.Context, p *Plan) error {
-	var need []string
-	for _, l := range p.Links {
-		if l.Role() == link.Tunnel && p.network(l.Network).Encrypted {
-			need = append(need, l.Claim())
-		}
-	}
-	if o.gate != nil && slices.ContainsFunc(need, func(c string) bool { return !slices.Contains(o.gated, c) }) {
-		ctx, cancel := context.WithTimeout(ctx, gateWait)
-		defer cancel()
-		if o.gate(ctx, p.Rev) != nil {
-			return errNoGate
-		}
-	}
-	if o.gate != nil && !o.begun { // at boot, the rules for untrusted clients come before forwarding
-		ctx, cancel := context.WithTimeout(ctx, gateWait)
-		defer cancel()
-		_ = o.gate(ctx, p.Rev) // routes are useful without nftables too, and the balancer reports its own errors
-	}
-	o.gated, o.begun = need, true
-	return nil
-}
-
-var errNoGate = errors.New("no tunnel is created before the rules that drop unencrypted packets are in the kernel")
 
 // setSource changes the source address of a VXLAN device in place, and drops the entries that it has learned: they
 // lead the former way. The library's LinkModify sends attributes that the kernel refuses to change.

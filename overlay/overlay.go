@@ -64,8 +64,8 @@ type Options struct {
 	Explain func(error) error
 	// Namespaces returns the paths of the workloads' network namespaces. Nil: only those with a process are found.
 	Namespaces func() []string
-	// Gate returns once the packet rules of a revision are in the kernel. They drop unencrypted packets, so the tunnels
-	// of encrypted networks wait for them. Nil: they do not wait.
+	// Gate returns once the packet filters of a revision, or with 0 of any, are in the kernel. Forwarding, links and
+	// attachments wait for them. Nil: they do not wait.
 	Gate func(ctx context.Context, rev uint64) error
 }
 
@@ -87,9 +87,9 @@ type Overlay struct {
 
 	hadUplinks bool            // there may be cards to give back; only passes use it
 	wasDown    map[string]bool // cards whose bridge has lost its routes; only passes use it
-	gated      []string        // the tunnels that the gate is known to protect; only passes use it
-	begun      bool            // a pass has waited for the gate; only passes use it
 	guarded    bool            // this process has started a guard
+
+	gated atomic.Pointer[[]opening] // what the filters are known to guard; nil: no pass has got past the gate
 
 	// opMu keeps passes and attachments apart. Attachments share it.
 	opMu   sync.RWMutex

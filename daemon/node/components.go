@@ -89,7 +89,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir),
 		OtherLink:  func(name string) { n.lb.LinkChanged(name); n.moves.Relinked() },
 		Namespaces: n.namespaces,
-		Gate:       func(ctx context.Context, rev uint64) error { return n.lb.Wait(ctx, rev) },
+		Gate:       func(ctx context.Context, rev uint64) error { return n.lb.WaitFilters(ctx, rev) },
 	})
 	if err != nil {
 		return err

@@ -185,7 +185,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 		RouteServices: n.overlay.RouteServices,
 		Gateways:      n.overlay.DefaultGateways,
-		Filtered:      n.lb.Wait,
+		Filtered:      n.lb.WaitFilters,
 		IPv6Disabled:  n.overlay.IPv6Disabled,
 		LabelsFollow: func(a *spec.Attachment) bool {
 			return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) || n.kubernetes.LabelsFollow(a)
