@@ -65,7 +65,7 @@ func keepServices(rs nft.Ruleset, have []nft.Observed) {
 
 // inetFilters returns the filters' chains in table inet. Those of features that are off have no rules.
 func (t *Table) inetFilters() []nft.Chain {
-	chains := slices.Concat([]nft.Chain{t.boundaryChain()}, t.filterChains(), t.gateChains())
+	chains := slices.Concat(t.boundaryChains(), t.filterChains(), t.gateChains())
 	withDevices := Table{devices: deviceLimits{link: "any"}}
 	for _, c := range withDevices.deviceChains() {
 		c.Rules = nil

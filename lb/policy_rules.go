@@ -69,11 +69,10 @@ func networksOf(v *state.View, l Local) []NetworkInfo {
 // packet's priority, as in the rules of services. Packets that free matches pass.
 func policyChains(free []nft.Rule) []nft.Chain {
 	denied := []nft.Rule{{nft.Count{}, nft.Drop}}
-	permit := slices.Concat(fencedTargets(), free, []nft.Rule{
-		{neighbours, nft.In("switched", nft.Iif, nft.Oif), nft.Return}, // br_netfilter brings them here
-		{nft.NotIn("links", nft.Iif), nft.Jump(filter.TransitChain)},
-	})
-	var ways []nft.Chain
+	// br_netfilter brings neighbour discovery here.
+	free = slices.Concat(free, []nft.Rule{{neighbours, nft.In("switched", nft.Iif, nft.Oif), nft.Return}})
+	permit := slices.Concat(fencedTargets(), []nft.Rule{{nft.NotIn("links", nft.Iif), nft.Jump("from_outside")}}, free)
+	ways := []nft.Chain{{Name: "from_outside", Rules: slices.Concat(free, []nft.Rule{{nft.GoTo(filter.TransitChain)}})}}
 	// judge returns the rule that applies a direction's policy of the workload at self.
 	judge := func(v nft.Version, chain, direction string, self, other nft.Field) nft.Rule {
 		pick := []nft.Field{nft.Priority, other}

@@ -71,9 +71,9 @@ func Routed() ([]nft.Rule, []nft.Chain) {
 }
 
 // LateRouted returns the same check for packets that are translated and routed already, so that table nodenet-hold
-// needs no base chain for it. It passes all that Routed has passed.
+// needs no base chain for it. It passes all that Routed has passed, and is for packets from outside the set links.
 func LateRouted() []nft.Chain {
-	rules := []nft.Rule{{nft.MatchReply{}, nft.Return}, {nft.In("links", nft.Iif), nft.Return}}
+	rules := []nft.Rule{{nft.MatchReply{}, nft.Return}}
 	for _, v := range nft.Versions {
 		rules = append(rules, nft.Rule{nft.MatchDNAT{}, nft.In(v.Name("guarded"), v.OrigDaddr()), nft.GoTo("routed_vip")})
 	}

@@ -106,8 +106,8 @@ func TestTrustRulesFollowARename(t *testing.T) {
 			denied, added := netip.MustParseAddr("10.19.0.9"), netip.MustParseAddr("10.20.0.9")
 			for _, step := range []func(){func() { c.Config.Node.Name = "fresh" }, func() { c.rename("fresh") }, c.keepPins} {
 				step()
-				if clients := c.boundary().Clients(c.View()); clients.Contains(denied) || !clients.Contains(added) {
-					t.Errorf("trusted: %v", clients.Prefixes())
+				if clients := c.boundary().Clients(c.View()); clients.Kind(denied) != access.Denied || clients.Kind(added) != access.Trusted {
+					t.Errorf("trusted: %v", clients.OfKind(access.Trusted).Prefixes())
 				}
 			}
 			if !c.Store.Snapshot().Has(trustRules("fresh")[0].ID()) {
