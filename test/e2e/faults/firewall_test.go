@@ -67,7 +67,7 @@ func TestFirewall(t *testing.T) {
 	s.Shell("node1", "iptables-nft -F DOCKER-USER; iptables-nft -A DOCKER-USER -j RETURN")
 	s.Eventually("it works after a flush of the chain", soon, pass)
 	kill(t, s, "node1", unix.SIGKILL)
-	s.Shell("node1", "iptables-nft -F DOCKER-USER; iptables-nft -A DOCKER-USER -j RETURN")
+	s.Shell("node1", "iptables-nft -F; iptables-nft -A DOCKER-USER -j RETURN; iptables-nft -A FORWARD -j DOCKER-USER")
 	s.Eventually("nobody looks after the rules", soon, dropped)
 	start(t, s, "node1")
 	s.Eventually("it works after a restart", soon, pass)

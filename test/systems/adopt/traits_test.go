@@ -145,12 +145,10 @@ var savedDrop = trait{
 		` + unit("rules", "DefaultDependencies=no\nWants=network-pre.target\nBefore=network-pre.target",
 		"Type=oneshot\nExecStart=iptables-restore -n /etc/rules.v4"),
 	expect: []string{"path: neighbour lan to the published port: tcp * is closed"},
-	installed: func(tw *twins) {
+	rebooted: func(tw *twins) {
 		const serve = " bb sh -c 'echo admin >/index.html; httpd -p 7001; exec httpd -f -p 7000'"
 		tw.with.Until("docker network inspect pods")
 		tw.with.Run(runContainer + "--name admin --network pods -p 8082:7000 -p 8083:7001" + serve)
-	},
-	rebooted: func(tw *twins) {
 		get := func(port string) error {
 			return tw.with.lan.Client("curl", "--noproxy", "*", "-sf", "-m", "2", "http://192.168.1.11:"+port).Run()
 		}
