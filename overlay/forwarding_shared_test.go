@@ -174,10 +174,10 @@ func TestForwardingFollowsOtherPrograms(t *testing.T) {
 					seen = n.ov.observed.Switches.IPv4 == (value == "1")
 					n.ov.mu.Unlock()
 				}
-				var router bool
-				h.do(func() (err error) { router, _, err = IsRouter(h.dir); return err })
-				if router != (value == "1") {
-					t.Errorf("router: %t, with ip_forward %s", router, value)
+				var router Router
+				h.do(func() (err error) { router, _, err = RouterOf(h.dir); return err })
+				if router.Forwards != (value == "1") || router.Hidden {
+					t.Errorf("router: %+v, with ip_forward %s", router, value)
 				}
 				h.has(value, host.Forwarding4)
 				h.has("1", "net/ipv4/conf/eth0/forwarding", "net/ipv4/conf/nn-pods/forwarding")
