@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"os"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -56,6 +59,81 @@ func TestTunnelsWaitForGate(t *testing.T) {
 	if err := apply(); !errors.Is(err, errNoGate) {
 		t.Errorf("another tunnel: %v", err)
 	}
+}
+
+// TestNothingOpensBeforeFilters: without the filters of this start, the kernel stays as it is, after a boot and after
+// a restart. Later, a new network waits for the filters of its revision.
+func TestNothingOpensBeforeFilters(t *testing.T) {
+	n, w := newNS(t, "node"), newNS(t, "w")
+	lan(t, map[string]*testNS{"192.0.2.1": n})
+	const forwarding = "/proc/sys/net/ipv4/ip_forward"
+	n.do(func() error { return os.WriteFile(forwarding, []byte("0"), 0) })
+	v, refused := testView(spec.OverlayVXLAN, "10.244.1.0/24"), errors.New("refused")
+	var o *Overlay
+	var filtered uint64 // the revision in the kernel; 0: none
+	start := func() {
+		filtered = 0
+		n.do(func() (err error) {
+			o, err = New(Options{Gate: func(_ context.Context, rev uint64) error {
+				if filtered == 0 || filtered < rev {
+					return refused
+				}
+				return nil
+			}})
+			return err
+		})
+		t.Cleanup(o.Close)
+	}
+	apply := func() error {
+		o.Set(Derive(v, testLocal()))
+		return o.loop.Pass(t.Context())
+	}
+	wantClosed := func(step, network string) {
+		t.Helper()
+		before := n.snapshot()
+		if err := apply(); !errors.Is(err, refused) {
+			t.Errorf("%s: pass: %v", step, err)
+		}
+		a := specOf("ctr1", w, "10.244.1.2/24")
+		a.Interfaces[0].Network = network
+		if err := o.Attach(t.Context(), a); !errors.Is(err, errNoGate) || !errors.Is(err, refused) {
+			t.Errorf("%s: attach: %v", step, err)
+		}
+		if diff := cmp.Diff(before, n.snapshot()); diff != "" {
+			t.Errorf("%s: the kernel (-before +after):\n%s", step, diff)
+		}
+	}
+	wantOpen := func(step, bridge string) {
+		t.Helper()
+		filtered = v.Rev
+		if err := apply(); err != nil || !o.HasLink(bridge) {
+			t.Fatalf("%s: %v; %s exists: %t", step, err, bridge, o.HasLink(bridge))
+		}
+	}
+
+	start()
+	wantClosed("boot", "pods")
+	n.do(func() error {
+		now, err := os.ReadFile(forwarding)
+		if string(now) != "0\n" {
+			t.Errorf("ip_forward is %q without filters", now)
+		}
+		return err
+	})
+	wantOpen("boot", "nn-pods")
+
+	start()
+	wantClosed("restart", "pods")
+	wantOpen("restart", "nn-pods")
+
+	v.Rev++
+	v.Networks = append(v.Networks, state.NetworkView{Own: []netip.Prefix{pfx("172.30.0.0/24")},
+		Network: spec.Network{Name: "vault", Prefix: pfx("172.30.0.0/24"), Overlay: spec.OverlayNone}})
+	wantClosed("a new network", "vault")
+	if err := o.Attach(t.Context(), specOf("ctr1", w, "10.244.1.2/24")); err != nil {
+		t.Errorf("attach to a network that the filters have: %v", err)
+	}
+	wantOpen("a new network", "nn-vault")
 }
 
 // TestWayBackIsEncrypted: the replies of all networks take one way, so it must not be that of an unencrypted network.
