@@ -46,8 +46,10 @@ func (b *Bridges) Has(link string) bool {
 	return defaultBridge().MatchString(link)
 }
 
-// MayBe is Has, but also counts a default name that Docker has yet to list.
-func (b *Bridges) MayBe(link string) bool { return b.Has(link) || defaultBridge().MatchString(link) }
+// MayBe is Has, but also counts a default name that Docker has yet to list. b may be nil.
+func (b *Bridges) MayBe(link string) bool {
+	return defaultBridge().MatchString(link) || b != nil && b.Has(link)
+}
 
 // set takes Docker's list of networks. b may be nil.
 func (b *Bridges) set(networks []dockerNetwork) error {

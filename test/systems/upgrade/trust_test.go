@@ -4,8 +4,8 @@ import (
 	"testing"
 )
 
-// TestSystemUpgradeStaysOpen: an upgrade changes no reachability. `status` names the command that closes the cluster.
-func TestSystemUpgradeStaysOpen(t *testing.T) {
+// TestSystemUpgradeCloses: a cluster from before 0.2.0 gets the defaults of a new one.
+func TestSystemUpgradeCloses(t *testing.T) {
 	c := fill(t, release{commit: "cfe2e613", format: "2"})
 	c.Run("node1", c.old+" ingress add shop.home.arpa web.apps --allow-http")
 	c.Run("router", "ip route add 10.244.0.0/16 via 192.168.1.11")
@@ -17,13 +17,13 @@ func TestSystemUpgradeStaysOpen(t *testing.T) {
 		}
 	}
 	reached()
-	c.upgradeTogether(func(string) { reached() })
-	c.Until("node1", "nodectl status", "^trust .*WARNING: the cluster is open.*shop.home.arpa", "nodectl trust close")
+	c.upgradeTogether(func(string) {})
+	c.Until("node1", "nodectl trust ls", "^the cluster is closed")
+	c.Applied(1)
 
 	c.Want(c.Run("node1", "nodectl publish ipv6 status"), "^off")
 	c.Until("node1", "nodectl publish ipv6 on", "^on")
 
-	c.Until("node1", "nodectl trust close")
 	for _, request := range requests {
 		c.Fail("router", request)
 	}
