@@ -102,8 +102,9 @@ func (d Destination) target() Target {
 	return Workloads
 }
 
+// covers reports whether the grant admits a packet's first destination, which for a VIP is not the backend.
 func (g *grant) covers(d Destination) bool {
-	if d.VIP && (g.services || !g.peer || d.Network == nil) {
+	if d.VIP {
 		return g.services || g.peer
 	}
 	return d.Network != nil && slices.Contains(g.networks, d.Network.Name)
@@ -112,8 +113,11 @@ func (g *grant) covers(d Destination) bool {
 // Routed decides on a client that sends to a workload's own address, or to a VIP.
 func (c *Clients) Routed(a netip.Addr, d Destination) Verdict {
 	kind := c.Kind(a)
-	granted := func(g grant) bool { return g.covers(d) && g.clients.Contains(a) }
-	if kind == LAN && slices.ContainsFunc(c.grants, granted) {
+	granted := c.Granted(d).Contains(a)
+	if granted && d.VIP && d.Network != nil && c.ByBackend().Contains(a) {
+		granted = c.Granted(Destination{Network: d.Network}).Contains(a)
+	}
+	if kind == LAN && granted {
 		kind = Granted
 	}
 	return Decide(kind, d.target(), c.Settings)
