@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"nodenet/internal/access"
@@ -150,8 +151,11 @@ func TestRulesFollowAccess(t *testing.T) {
 				t.Fatalf("seed %d: %s on %s to %s: %s by %v, but %+v", seed, p.Src, p.In, p.Dst, got.Action, got.Path, want)
 			}
 		}
-		internet := hostLink{name: "eth0", client: addrs("32.0.0.1", "2001:db8:ff::7")}
-		for _, from := range append(n.links, internet) {
+		sources := slices.Clone(n.links)
+		if !slices.Contains(clients.Denied, "eth0") { // there, any other source address counts as forged
+			sources = append(sources, hostLink{name: "eth0", client: addrs("32.0.0.1", "2001:db8:ff::7")})
+		}
+		for _, from := range sources {
 			for _, v := range nft.Versions {
 				p := nft.Packet{In: from.name, Src: from.client[v], Proto: nft.TCP, Sport: 40000, Dport: 80}
 				for i := range n.view.Networks[:3] {
