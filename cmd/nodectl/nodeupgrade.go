@@ -35,6 +35,9 @@ Releases before ` + release.Baseline + ` cannot be mixed with this one. Name all
 asking, the command stops their daemons and upgrades them at once. Workloads keep
 running, but DNS, DHCP and floating IPs pause until the installation has ended.
 
+Connected clients that would lose access are listed first, each with the command that
+admits it, and the command asks.
+
 The command stops at the first failure (exit status 1). Run it again after correcting
 that: nodes that have the version already are not restarted. THEN lists the processes
 that still run the previous version.
@@ -47,7 +50,7 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 	}
 	cmd.Flags().StringVar(&f.packages, "package", "", "upgrade to this .deb or .rpm, or the fitting one in a directory (`FILE|DIR`)")
 	cmd.Flags().StringVar(&f.from, "from", "", "upgrade with the install.sh of the release site at this `URL`")
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "stop the daemons of releases before "+release.Baseline+" without asking")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "ask neither about clients that lose access, nor about stopping old daemons")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only check the hosts, and print what the upgrade would do")
 	duration(cmd, &timeout, "timeout", time.Second, maxWait, "how long each node may take to become healthy")
 	return verb(c, cmd, func(ctx context.Context, _ *api.Client, args []string) ([]nodeadd.UpgradeResult, error) {
@@ -63,6 +66,7 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 			Progress:     c.hostProgress,
 			SudoPassword: func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
 			MayStop:      func(hosts []string) bool { return f.yes || c.askYes(ctx, stopQuestion(hosts)) },
+			MayRefuse:    func() bool { return f.yes || c.askYes(ctx, refuseQuestion) },
 		}
 		if o.Source, err = f.source(cmd); err != nil {
 			return nil, usageError{err}
@@ -88,6 +92,8 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 		}
 	})
 }
+
+const refuseQuestion = "After the last node's upgrade, these clients keep their connections, but can open no new ones. Continue?"
 
 func stopQuestion(hosts []string) string {
 	return fmt.Sprintf("A release before %s runs on %s. Read the changelog's upgrade steps for each later release.\n"+

@@ -1,5 +1,5 @@
-// Preinstall refuses an upgrade that would split the cluster. Package managers run a script before they unpack any
-// file, so packaging/pack embeds this program in packaging/scripts/preinstall.
+// Preinstall refuses an upgrade that would split the cluster, and lists the clients that it would refuse. Package
+// managers run a script before they unpack any file, so packaging/pack embeds this program in packaging/scripts/preinstall.
 package main
 
 import (
@@ -17,6 +17,13 @@ import (
 )
 
 func main() {
+	if os.Getenv(release.ListClientsVariable) != "" {
+		if err := listClients(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	outdated, err := liveOutdated(context.Background())
 	switch {
 	case err != nil:
@@ -26,6 +33,7 @@ func main() {
 			"Run `systemctl stop nodenet` on all such nodes first; their workloads keep running. "+
 			"The new `nodectl node upgrade` does that for you.\n", release.Baseline, word.List(outdated, 10))
 	default:
+		warnOfClients()
 		return
 	}
 	fmt.Fprintln(os.Stderr, "Nothing was replaced.")

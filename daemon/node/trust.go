@@ -21,16 +21,9 @@ import (
 )
 
 func (n *Node) newTracker() *access.Tracker {
-	t := &access.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed,
+	return &access.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed, BGP: access.BGPOf(n.Config.BGP),
 		IsDocker:    func(link string) bool { return n.dockerBridges.MayBe(link) }, // those are loaded later
 		DockerSetUp: func() bool { return slices.Contains(setup.DockerDNS("/"), n.Config.ServiceRange.DNS) }}
-	if bgp := n.Config.BGP; bgp != nil {
-		t.BGP = access.BGP{Table: bgp.Table != 0, Networks: bgp.Networks, Services: bgp.ServiceRange}
-		for _, p := range bgp.Peers {
-			t.BGP.Peers = append(t.BGP.Peers, p.Addr)
-		}
-	}
-	return t
 }
 
 // clientsNow returns the trusted clients for a command.

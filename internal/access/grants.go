@@ -7,6 +7,7 @@ import (
 	"go4.org/netipx"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -17,6 +18,18 @@ type BGP struct {
 	Table    bool // another program announces the routes, to routers that nodenet does not know
 	Networks []string
 	Services bool
+}
+
+// BGPOf returns what a block announces. It may be nil.
+func BGPOf(block *config.BGP) (b BGP) {
+	if block == nil {
+		return b
+	}
+	b = BGP{Table: block.Table != 0, Networks: block.Networks, Services: block.ServiceRange}
+	for _, p := range block.Peers {
+		b.Peers = append(b.Peers, p.Addr)
+	}
+	return b
 }
 
 // grant gives LANs routed access to some networks, or to the VIPs of all.

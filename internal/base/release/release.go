@@ -2,6 +2,8 @@
 package release
 
 import (
+	"fmt"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strconv"
@@ -61,3 +63,17 @@ func releaseIn(text string) (numbers []int) {
 	}
 	return append(numbers, 1)
 }
+
+// LostClient has a live connection that the defaults after the Baseline would not let it open again.
+type LostClient struct {
+	Client netip.Addr `json:"client"`
+	Loses  string     `json:"loses"`
+	Fix    string     `json:"fix"` // the command that keeps its access
+}
+
+func (c LostClient) String() string {
+	return fmt.Sprintf("%s would lose %s; to keep that: %s", c.Client, c.Loses, c.Fix)
+}
+
+// ListClientsVariable makes the packages' preinstall script print the LostClients as JSON, and do nothing else.
+const ListClientsVariable = "NODENET_LIST_CLIENTS"

@@ -49,13 +49,14 @@ elif ! LC_ALL=C rpm -U --test nodenet.rpm 2>refusal; then
 fi
 echo "$offer $order" >&3`
 
-	// aptOffer downloads the lists of installFromRepository. The hooks of `apt-get update` would write elsewhere.
-	aptOffer = "exec 3>&1\n" + inTempDir + `mkdir -p lists/partial cache
+	// aptLists downloads the lists of installFromRepository. The hooks of `apt-get update` would write elsewhere.
+	aptLists = "exec 3>&1\n" + inTempDir + `mkdir -p lists/partial cache
 for hook in Pre-Invoke Post-Invoke Post-Invoke-Success; do echo "#clear APT::Update::$hook;"; done >conf
 echo "Dir::State::Lists \"$dir/lists\"; Dir::Cache \"$dir/cache\";" >>conf
 [ ! -e ` + aptSource + ` ] || echo 'Dir::Etc::SourceList "` + aptSource + `"; Dir::Etc::SourceParts "/dev/null";' >>conf
 apt-get -c conf update -q -o APT::Update::Error-Mode=any
-offer=$(LC_ALL=C apt-cache -c conf policy nodenet | sed -n 's/^ *Candidate: //p')` + compareDeb
+`
+	aptOffer = aptLists + `offer=$(LC_ALL=C apt-cache -c conf policy nodenet | sed -n 's/^ *Candidate: //p')` + compareDeb
 
 	// dnfOffer imports the repository's key into its temporary cache. dnf never offers an older version.
 	dnfOffer = "exec 3>&1\n" + inTempDir + `dnf -qy --setopt=cachedir="$dir" --setopt=system_cachedir="$dir" \

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/release"
 	"nodenet/internal/control/overssh"
 )
 
@@ -24,6 +25,8 @@ type UpgradeOptions struct {
 	SudoPassword func(host string) (string, error)
 	// MayStop asks whether the daemons of some hosts may be stopped together.
 	MayStop func(hosts []string) bool
+	// MayRefuse asks whether the clients that were reported may lose access.
+	MayRefuse func() bool
 }
 
 // The outcomes of an upgrade, besides Failed and Planned.
@@ -44,6 +47,8 @@ type UpgradeResult struct {
 	Snapshot string   `json:"snapshot,omitempty"` // a file on the host
 	Then     []string `json:"then,omitempty"`     // what the operator has to do there
 	Error    string   `json:"error,omitempty"`
+
+	LostClients []release.LostClient `json:"lostClients,omitempty"`
 
 	// Only PreviewUpgrade sets these.
 	Offered string   `json:"versionOffered,omitempty"` // by the source
@@ -136,6 +141,9 @@ func (u *upgrade) prepare() ([]*target, error) {
 			return nil, err
 		}
 	}
+	if err := u.confirmLostClients(); err != nil {
+		return nil, err
+	}
 	outdated, err := u.confirmOutdated()
 	if err != nil {
 		return nil, err
@@ -154,7 +162,8 @@ func eachInTurn(targets []*target, step func(*target) error) error {
 
 // checks are the steps that change nothing. All hosts must pass them before the first is upgraded.
 func (u *upgrade) checks() []func(*target) error {
-	return []func(*target) error{u.inspect, u.checkCluster, u.checkOutdatedPeers, u.checkSource, u.observe}
+	return []func(*target) error{u.inspect, u.checkCluster, u.checkOutdatedPeers, u.checkSource, u.observe,
+		u.listLostClients}
 }
 
 // checkCluster refuses nodes of several clusters: one would not show what an upgrade does to the other.

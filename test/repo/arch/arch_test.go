@@ -27,7 +27,7 @@ var floors = [][]string{
 	{"daemon/statedir", "internal/upgrade"},
 	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
 	{"daemon/kubernetes"},
-	{"daemon/diag/describe", "daemon/hostchange"},
+	{"daemon/diag/describe", "daemon/hostchange", "daemon/lostaccess"},
 	{"daemon/diag/findings"},
 	{"daemon/diag/*"},
 	{"daemon/ui"},

@@ -1,0 +1,75 @@
+package nodeadd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"nodenet/internal/base/release"
+	"nodenet/internal/control/overssh"
+)
+
+// The baseline admits more clients than later releases. The package's preinstall script lists those that are connected,
+// so it is run here before any host is changed.
+
+const (
+	runPreinstall = "\n" + release.ListClientsVariable + "=1 sh preinst upgrade >&3"
+
+	// These two take the package on their input.
+	debClients = "exec 3>&1\n" + inTempDir + "cat >nodenet.deb; dpkg-deb -I nodenet.deb preinst >preinst" + runPreinstall
+	rpmClients = "exec 3>&1\n" + inTempDir + "cat >nodenet.rpm; rpm -qp --qf '%{PREIN}' nodenet.rpm >preinst" + runPreinstall
+	aptClients = aptLists + "apt-get -c conf download nodenet; dpkg-deb -I nodenet_*.deb preinst >preinst" + runPreinstall
+
+	// mostClients bounds the printed ones of a host.
+	mostClients = 50
+)
+
+// listLostClients prints and notes the clients that the upgrade would refuse. A check that fails is only reported.
+func (u *upgrade) listLostClients(t *target) error {
+	if release.IsAfterBaseline(t.row.Before) {
+		return nil
+	}
+	if err := u.readLostClients(t); err != nil {
+		t.report("warning: cannot list the clients that would lose access: " + err.Error())
+		return nil
+	}
+	for _, c := range t.row.LostClients[:min(len(t.row.LostClients), mostClients)] {
+		t.report(c.String())
+	}
+	if more := len(t.row.LostClients) - mostClients; more > 0 {
+		t.report(fmt.Sprintf("and %d more clients, which --dry-run -o json lists", more))
+	}
+	return nil
+}
+
+func (u *upgrade) readLostClients(t *target) error {
+	script := overssh.Script{Text: aptClients}
+	switch format := t.installed.format; {
+	case len(u.Source.files) > 0:
+		file, err := u.Source.fileFor(format, t.installed.arch)
+		if err != nil {
+			return err
+		}
+		if script.Input, err = os.ReadFile(file); err != nil {
+			return err
+		}
+		script.Text = map[string]string{"deb": debClients, "rpm": rpmClients}[format]
+	case u.Source.site != "" || format != "deb":
+		return errors.New("that needs --package or an apt repository; the installation prints them")
+	}
+	out, err := t.shell.Run(script)
+	if err != nil || out == "" { // the new program is installed already, or the package has the installed release
+		return err
+	}
+	return json.Unmarshal([]byte(out), &t.row.LostClients)
+}
+
+// confirmLostClients asks if any host has such clients.
+func (u *upgrade) confirmLostClients() error {
+	if !slices.ContainsFunc(u.targets, func(t *target) bool { return len(t.row.LostClients) > 0 }) || u.MayRefuse() {
+		return nil
+	}
+	return errors.New("the clients above would lose access, and that was not confirmed: run their commands, or add --yes")
+}
