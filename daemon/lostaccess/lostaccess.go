@@ -28,7 +28,7 @@ type host struct {
 // loss returns what the client of a connection would lose; empty: nothing.
 func (h *host) loss(c conntrack.Connection) release.LostClient {
 	client, to := c.Src.Addr(), c.Dest.Addr()
-	if e, known := h.workloads[client]; known && e.Kind != "lease" || h.clients.Kind(client) >= access.Device {
+	if e, known := h.workloads[client]; known && e.Kind != state.EndpointDHCP || h.clients.Kind(client) >= access.Device {
 		return release.LostClient{}
 	}
 	lost := release.LostClient{Client: client, Fix: "nodectl trust add " + client.String()}

@@ -1,8 +1,12 @@
 package upgrade
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"regexp"
+	"strings"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -108,8 +112,42 @@ func (u upgrader) finishDpkg() {
 	u.second.Run("systemctl stop page; rm /usr/sbin/policy-rc.d")
 }
 
+// installManually upgrades the last server, while a machine of the LAN has a routed connection to its container.
 func (u upgrader) installManually() {
-	u.third.Run("DEBIAN_FRONTEND=noninteractive dpkg -i /share/new.deb")
+	t := u.T()
+	web := u.third.Run("docker inspect -f '{{.NetworkSettings.Networks.pods.IPAddress}}' web-server3")
+	if out, err := u.lan.Client("ip", "route", "add", web, "via", u.first.Addr).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	get := func() error { return u.lan.Client("curl", "--noproxy", "*", "-sf", "-m", "2", "http://"+web+"/").Run() }
+	u.Eventually("an upgraded node of a mixed cluster admits its LAN", servers.Soon, get)
+	if out, err := u.lan.Client("ip", "route", "replace", web, "via", u.third.Addr).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	u.Eventually("the last node admits its LAN", servers.Soon, get)
+
+	const listed = `192\.168\.1\.1 would lose routed access.*: nodectl trust add 192\.168\.1\.1$`
+	u.exits(1, newPackage+"ssh://server3 </dev/null", "server3: "+listed, "add --yes", "no host was upgraded")
+	established, err := u.lan.Dial(t.Context(), "tcp", web+":80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = established.Close() }()
+	u.Want(u.third.Run("DEBIAN_FRONTEND=noninteractive dpkg -i /share/new.deb 2>&1"), listed)
+
+	u.Eventually("new connections are refused", servers.Soon, func() error {
+		if get() == nil {
+			return errors.New("one has passed")
+		}
+		return nil
+	})
+	_ = established.SetDeadline(time.Now().Add(time.Minute))
+	_, _ = io.WriteString(established, "GET / HTTP/1.0\r\n\r\n") // the read shows an error
+	if response, err := io.ReadAll(established); !strings.HasSuffix(string(response), "hello\n") {
+		t.Errorf("the established connection got %q, %v", response, err)
+	}
+	u.third.Run(u.Match(u.third.Run("nodectl status"), "run `(nodectl trust add [0-9.]+)`"))
+	u.Eventually("the command admits the client", servers.Soon, get)
 }
 
 // repeat runs the command on a cluster that needs nothing, and with an older package.

@@ -1,0 +1,132 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"nodenet/internal/access"
+	"nodenet/internal/lab"
+	"nodenet/test/harness/scenario"
+)
+
+const closedNodefile = `network pods 10.244.0.0/16 fd00:10:244::/112 {
+    pin 10.244.{$NODENET_INDEX}.0/24
+}
+network vault 10.245.0.0/16 fd00:10:245::/112 {
+    pin 10.245.{$NODENET_INDEX}.0/24
+    internal
+}
+services 10.96.0.0/12 fd00:10:96::/108
+`
+
+// visitor is a machine on a link of its own, with node1 as its router. Its addresses end in 50, and node1's in 1.
+type visitor struct {
+	link   string
+	kind   access.Client
+	v4, v6 string
+	setUp  string // a further command for node1
+}
+
+var visitors = []visitor{
+	{link: "office", kind: access.LAN, v4: "192.168.2.", v6: "fd02::"},
+	{link: "wan", kind: access.Neighbor, v4: "198.51.100.", v6: "2001:db8:3::"},
+	{link: "provider", kind: access.Neighbor, v4: "10.19.0.", v6: "fd19::", setUp: "ip address add 203.0.113.77/32 dev provider"},
+	{link: "docker0", kind: access.Container, v4: "172.17.0.", v6: "fd17::",
+		setUp: `nft 'table inet docker { chain post { type nat hook postrouting priority 100; iifname docker0 masquerade; }; }'`},
+	{link: "admins", kind: access.Trusted, v4: "192.168.3.", v6: "fd03::",
+		setUp: "nodectl trust add 192.168.3.0/24; nodectl trust add fd03::/64"},
+	{link: "guests", kind: access.Denied, v4: "192.168.4.", v6: "fd04::", setUp: "nodectl trust deny 192.168.4.0/24"},
+}
+
+var closedTargets = []struct {
+	kind   access.Target
+	v4, v6 string
+}{
+	{access.Workloads, "10.244.1.5:80", "[fd00:10:244::105]:80"},
+	{access.Workloads, "10.244.2.5:80", "[fd00:10:244::205]:80"},
+	{access.Workloads, "10.96.0.30:80", "[fd00:10:96::1e]:80"},
+	{access.Internal, "10.245.1.5:80", "[fd00:10:245::105]:80"},
+	{access.Internal, "10.245.2.5:80", "[fd00:10:245::205]:80"},
+	{access.Internal, "10.96.0.31:80", "[fd00:10:96::1f]:80"},
+	{access.Transit, "192.168.56.50:80", "[fd56::50]:80"},
+}
+
+func (v visitor) plug(s *scenario.Scenario) {
+	s.Netns(v.link)
+	s.Shell("node1", fmt.Sprintf(`link=%s v4=%s v6=%s
+		ip link add $link up type veth peer name eth0 netns $link; ip -n $link link set eth0 up; ip -n $link link set lo up
+		ip address add ${v4}1/24 dev $link; ip address add ${v6}1/64 dev $link nodad
+		ip -n $link address add ${v4}50/24 dev eth0; ip -n $link address add ${v6}50/64 dev eth0 nodad
+		ip -n $link route add default via ${v4}1; ip -n $link route add default via ${v6}1
+		`, v.link, v.v4, v.v6)+v.setUp)
+}
+
+// compareWithAccess connects from each visitor to each target, and returns the cells that differ from access.Decide.
+func compareWithAccess(s *scenario.Scenario) error {
+	var mu sync.Mutex
+	var wrong []error
+	var probes sync.WaitGroup
+	probe := func(v visitor, kind access.Target, to string) {
+		probes.Go(func() {
+			err := s.Existing(v.link).Do(func() error {
+				c, err := net.DialTimeout("tcp", to, 2*time.Second)
+				if err == nil {
+					_ = c.Close()
+				}
+				return err
+			})
+			mu.Lock()
+			defer mu.Unlock()
+			if want := access.Decide(v.kind, kind, access.Settings{}); want.Allowed != (err == nil) {
+				wrong = append(wrong, fmt.Errorf("%s to %s: connected %t, but %+v", v.link, to, err == nil, want))
+			}
+		})
+	}
+	for _, v := range visitors {
+		probe(v, access.Published, v.v4+"1:30080")
+		probe(v, access.Published, "["+v.v6+"1]:30080")
+		for _, target := range closedTargets {
+			probe(v, target.kind, target.v4)
+			probe(v, target.kind, target.v6)
+		}
+	}
+	probes.Wait()
+	return errors.Join(wrong...)
+}
+
+// TestClosedByDefault: real connections of each kind of outside client get what access.Decide says.
+func TestClosedByDefault(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: closedNodefile})
+	for _, v := range append([]visitor{{link: "vm", v4: "192.168.56.", v6: "fd56::"}}, visitors...) {
+		v.plug(s)
+	}
+	s.Existing("vm").Serve(80)
+	for node := 1; node <= 2; node++ {
+		s.Workload(node, fmt.Sprint("web", node), fmt.Sprintf("--network pods --ip 10.244.%d.5 --label app=web%[1]d", node)).Serve(80)
+		s.Workload(node, fmt.Sprint("db", node), fmt.Sprintf("--network vault --ip 10.245.%d.5 --label app=db%[1]d", node)).Serve(80)
+	}
+	s.Shell("node1", `nodectl service add web --vip 10.96.0.30 --port 80 --node-port 30080 --select app=web2
+		nodectl service add db --vip 10.96.0.31 --port 80 --select app=db2`)
+	for _, to := range []string{"10.245.2.5", "10.96.0.31"} { // the control: the closed targets do respond
+		s.Until(scenario.Machine, "ip netns exec db1 curl -sf -m 2 http://"+to+"/")
+	}
+	s.Until("node1", "curl -sf -m 2 http://192.168.56.50/")
+	holds := func(when string) { s.Eventually("the table holds "+when, soon, func() error { return compareWithAccess(s) }) }
+
+	holds("by default")
+	s.Until("node1", "nodectl status", `192\.168\.2\.50 was refused`, `nodectl trust add 192\.168\.2\.50`)
+	s.Reject(s.Run("node1", "nodectl status"), `198\.51\.100\.50`, `192\.168\.4\.50`)
+	s.Want(s.Fail("node1", "nodectl policy test --from 172.17.0.50 --to web1:80"), "denied", "Docker's own networks")
+
+	s.Shell("node1", "nft delete table inet nodenet")
+	holds("after a firewall's reload")
+	s.Run(scenario.Machine, "nodectl lab kill node1")
+	holds("while the daemon is stopped")
+	s.Shell("node1", "nft delete table inet nodenet; nft delete table bridge nodenet")
+	s.Run(scenario.Machine, "nodectl lab start node1")
+	holds("after a start without rules")
+}
