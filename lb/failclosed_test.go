@@ -21,6 +21,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
+	"nodenet/test/harness/bubble"
 )
 
 var errRefused = errors.New("refused by the test")
@@ -266,7 +267,7 @@ func runFaulty(t *testing.T, first fault) (*LB, *fakeKernel, *faults) {
 
 // TestWaitFilters: it returns only while the filters are loaded, and otherwise has the cause.
 func TestWaitFilters(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		all := func(nft.Ops) error { return errRefused }
 		b, _, f := runFaulty(t, all)
 		w := closedWorld()
@@ -304,7 +305,7 @@ func TestWaitFilters(t *testing.T) {
 
 // TestFiltersFollowBeforeFirstSync: a node without peers does not mistake its own filters for inherited ones.
 func TestFiltersFollowBeforeFirstSync(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		b, k, _ := runFaulty(t, refuse(is[nft.Masquerade]))
 		w, l := closedWorld(), testLocal()
 		l.Stale = true

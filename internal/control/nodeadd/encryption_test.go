@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"nodenet/api"
+	"nodenet/test/harness/bubble"
 )
 
 func TestAwaitEncryption(t *testing.T) {
@@ -25,7 +25,7 @@ func TestAwaitEncryption(t *testing.T) {
 		"trial fails": {state: api.Encryption{Required: true, Wanted: "on"}, trial: errors.New("open port 7947"),
 			want: []string{notice, "switch"}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			var got []string
 			tt.state.Port = 7947
 			_, err := Joiner{

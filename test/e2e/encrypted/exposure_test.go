@@ -168,7 +168,7 @@ func (w promise) allows(at place, p probe, scope string) bool {
 	case scope == "tunnel": // only a device is inside the tunnel
 		return at.name == "device" && has(p.label)
 	case scope == "resolver":
-		return p.kind == "dns" && has("service") && (has("dns") || at.name == "device")
+		return p.kind == "dns" && (has("service") || has("resolver")) && (has("dns") || at.name == "device")
 	case scope == "gateway":
 		return has(p.label) && has("service")
 	case scope != "" && (p.kind == "published" || p.kind == "node-port") && !slices.Contains(strings.Fields(w.edges), scope):
@@ -370,9 +370,10 @@ func TestExposure(t *testing.T) {
 		atHome  = "published-at-home external-at-home nas-at-home nas-port-at-home ingress-at-home "
 		routed  = atHome + "service near db-allowed far external-remote node-remote "
 		trusted = public + routed + "shop.home.arpa admin.example.com dns "
+		lan     = public + atHome + "external-remote node-remote shop.home.arpa admin.example.com dns resolver "
 	)
 	want := promise{edges: "wan single wide shared cgnat", reaches: map[string]string{
-		"guest": trusted, "home": trusted, "office": public + atHome,
+		"guest": lan, "home": lan, "office": public + atHome,
 		"device": "published node-port published-at-home service near db-allowed far external external-at-home " +
 			"external-remote node-remote",
 	}}
@@ -402,6 +403,9 @@ func TestExposure(t *testing.T) {
 	}
 	set(public, "internet", "neighbour", "on-link", "link-local", "wide", "shared", "customer", "cgnat")
 	check("in a closed cluster")
+	s.Run("node1", "nodectl trust add 192.168.1.0/24 --on node1")
+	s.Run("node1", "nodectl trust add 2001:db8:1::/64 --on node1")
+	set(trusted, "home")
 	dropsForged(s, "with all rules")
 	func() { // a frozen daemon cannot repair the rules
 		pid := s.Lab.Node(1).Proc.PID

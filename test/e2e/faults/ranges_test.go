@@ -40,7 +40,7 @@ func foreignContainer(s *scenario.Scenario) *scenario.Workload {
 		ip address add 172.17.0.1/16 dev other0; ip address add fd00:17::1/64 dev other0 nodad
 		ip -n foreign address add 172.17.0.2/16 dev eth0; ip -n foreign address add fd00:17::2/64 dev eth0 nodad
 		ip -n foreign link set eth0 up; ip -n foreign route add default via 172.17.0.1; ip -n foreign route add default via fd00:17::1
-		echo 1 >/proc/sys/net/ipv4/ip_forward
+		echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
 		nft 'add table inet other { chain post { type nat hook postrouting priority 99; iifname other0 masquerade; }; }'`)
 	return s.Existing("foreign")
 }
@@ -100,6 +100,7 @@ func TestOnlyAssignedAddresses(t *testing.T) {
 			s.Want(site.Run("nft list table inet t"), "packets 0 ")
 
 			t.Log("the last service ends its connections")
+			s.Shell("node1", "nodectl trust add 172.17.0.0/16; nodectl trust add fd00:17::/64")
 			var open []net.Conn
 			for _, namespace := range []string{s.Lab.Name() + "-node1", "foreign", "a"} {
 				open = append(open, connectFrom(t, namespace, "10.96.1.0"), connectFrom(t, namespace, "fd00:96::100"))

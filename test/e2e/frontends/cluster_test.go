@@ -88,6 +88,8 @@ func newCluster(t *testing.T, r row) *cluster {
 		c.tested = addr(r.version.workload, r.node)
 	}
 	c.Put(declare.RecordsOf(cfg, c.node(1)).Ops(c.Store.Snapshot(), c.Self)...)
+	declined := state.Encryption{Range: state.DefaultTunnelRange} // the IPv6 addresses are public
+	c.Put(state.Put(state.Cluster, state.KindEncryption, declined.Key(), declined))
 	c.Put(c.workloads(1)...)
 	c.nodes = []state.NodeID{c.Self, c.Peer(c.node(2), cfg, c.workloads(2)...), c.Peer(c.node(3), cfg, c.workloads(3)...)}
 	alive := state.Live{State: state.Alive, Serving: true}

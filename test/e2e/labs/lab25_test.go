@@ -166,7 +166,8 @@ ip -n $LAN link del lan1`)
 	s.Run("node3", "nodectl service rm clash")
 
 	s.Say("## Without an address on the LAN\n\n" + `The VIPs themselves can be reached from outside, by a route to any node: it is what
-		` + "`minikube tunnel`" + ` sets up. Routers without a routing protocol need a static route. On a machine of your own:`)
+		` + "`minikube tunnel`" + ` sets up. Routers without a routing protocol need a static route. A machine of your own also needs a grant:`)
+	s.Run("node1", "nodectl trust add 192.168.1.0/24 --wait")
 	vip := s.Match(s.Run("node1", "nodectl service show web"), `^vip +(\S+)`)
 	for i := 1; i <= 3; i++ {
 		pc.Run(fmt.Sprintf("ip route replace 10.96.0.0/12 via 192.168.1.1%d", i))

@@ -115,7 +115,9 @@ func TestClosedByDefault(t *testing.T) {
 		s.Until(scenario.Machine, "ip netns exec db1 curl -sf -m 2 http://"+to+"/")
 	}
 	s.Until("node1", "curl -sf -m 2 http://192.168.56.50/")
-	holds := func(when string) { s.Eventually("the table holds "+when, soon, func() error { return compareWithAccess(s) }) }
+	holds := func(when string) {
+		s.Eventually("the table holds "+when, soon, func() error { return compareWithAccess(s) })
+	}
 
 	holds("by default")
 	s.Until("node1", "nodectl status", `192\.168\.2\.50 was refused`, `nodectl trust add 192\.168\.2\.50`)

@@ -228,6 +228,7 @@ func transitions(tr *traffic, netfilter string) {
 	}
 	near, far, pc := tr.Workload(1, "near", ""), tr.Workload(2, "far", ""), tr.Host("pc", "192.168.1.50")
 	pc.Run("ip route add 10.244.0.0/16 via 192.168.1.11")
+	tr.Run("node1", "nodectl trust add 192.168.1.50")
 	tr.send("allowed", tr.Workload(1, "web1", "--label app=web"), dbSockets...)
 	tr.send("allowed", tr.Workload(2, "web2", "--label app=web"), dbSockets...)
 	tr.send("denied", near, dbSockets...)
