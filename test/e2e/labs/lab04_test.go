@@ -45,7 +45,8 @@ func TestLab04PortForwarding(t *testing.T) {
 	s.Say("The same for a machine that uses the node as its router, once the host is one:")
 	s.Run("node1", "sysctl -w net.ipv4.ip_forward=1")
 	nas.Run("ip route add 203.0.113.0/24 via 192.168.1.11")
-	s.Until(scenario.Machine, "ip netns exec nas "+curl+"http://203.0.113.10:8080/", `^other saw 192\.168\.1\.3$`)
+	s.Until(scenario.Machine, "ip netns exec nas "+curl+"http://203.0.113.10:8080/")
+	s.Want(nas.Run(curl+"http://203.0.113.10:8080/"), `^other saw 192\.168\.1\.3$`)
 
 	s.Say(`
 		A published port may have a host address. The node gets a second one here; a port published at the first is not

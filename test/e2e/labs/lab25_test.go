@@ -167,10 +167,11 @@ ip -n $LAN link del lan1`)
 
 	s.Say("## Without an address on the LAN\n\n" + `The VIPs themselves can be reached from outside, by a route to any node: it is what
 		` + "`minikube tunnel`" + ` sets up. Routers without a routing protocol need a static route. A machine of your own also needs a grant:`)
-	s.Run("node1", "nodectl trust add 192.168.1.0/24 --wait")
+	s.Run("node1", "nodectl trust add 192.168.1.0/24")
 	vip := s.Match(s.Run("node1", "nodectl service show web"), `^vip +(\S+)`)
 	for i := 1; i <= 3; i++ {
 		pc.Run(fmt.Sprintf("ip route replace 10.96.0.0/12 via 192.168.1.1%d", i))
+		s.Until(scenario.Machine, "ip netns exec "+pc.Name+" "+curl+"http://"+vip+"/")
 		s.Want(pc.Run(curl+"http://"+vip+"/"), `^`+first+` saw `)
 	}
 	s.Say("The router of this lab has such a route, so the host behind it gets there too, once it is [trusted](../guides/trust.md). " +
