@@ -10,6 +10,7 @@ import (
 
 	"nodenet/daemon/lostaccess"
 	"nodenet/daemon/runtime/docker"
+	"nodenet/gossip/identity"
 	"nodenet/internal/base/release"
 )
 
@@ -34,7 +35,7 @@ func listClients() error {
 
 // warnOfClients never stops the installation.
 func warnOfClients() {
-	if _, err := os.Stat(nodefile().Node.Socket); err != nil { // no daemon has run since the boot
+	if _, err := identity.LoadCluster(nodefile().Node.StateDir); err != nil { // it is no node yet
 		return
 	}
 	lost, err := lostClients()

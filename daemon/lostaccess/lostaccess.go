@@ -32,6 +32,9 @@ func (h *host) loss(c conntrack.Connection) release.LostClient {
 		return release.LostClient{}
 	}
 	lost := release.LostClient{Client: client, Fix: "nodectl trust add " + client.String()}
+	if h.clients.Kind(client) == access.Container { // other nodes' containers have the same address
+		lost.Fix += " --on " + h.view.NodeName(h.view.Self)
+	}
 	before := h.clients.BeforeUpgrade()
 	loses := func(t access.Target) bool { return before.Allows(client, t) && !h.clients.Allows(client, t) }
 	_, isWorkload := h.workloads[to]
@@ -79,5 +82,5 @@ func (h *host) losesTransit(c conntrack.Connection) bool {
 	})
 	ofNetwork := slices.ContainsFunc(h.view.Networks, func(n state.NetworkView) bool { return n.Has(client) })
 	// Docker turns forwarding on by itself.
-	return !isRouter && !switched && !ofNetwork && c.Dest == c.Target && h.clients.Kind(client) != access.Container
+	return !isRouter && !h.clients.Settings.Open && !switched && !ofNetwork && c.Dest == c.Target && h.clients.Kind(client) != access.Container
 }

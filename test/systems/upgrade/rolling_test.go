@@ -149,9 +149,9 @@ func upgradeUnderLoad(t *testing.T, r release, upgrade func(c *cluster, holds fu
 	c.Reject(c.Run("node1", "ip link show master nn-pods"), ": ve")
 }
 
-// mixed checks an upgraded node beside one that is not. Neither may hold a feature back.
+// mixed checks an upgraded node beside one that is not. The new defaults wait for the latter.
 func (c *cluster) mixed(r release, node, old string) {
-	c.untilStatus(node, "nodectl", `^versions +ok .*`+regexp.QuoteMeta(r.version)+` on .*`+old)
+	c.untilStatus(node, "nodectl", `^versions +warn .*`+regexp.QuoteMeta(r.version)+` on .*`+old+`.* for narrower trust`)
 	c.untilStatus(old, c.old, `^versions +ok `)
 	c.Run(node, "nodectl name add new-"+node+".example.org 192.0.2.1")
 	c.Run(old, c.old+" name add old-"+node+".example.org 192.0.2.2")
