@@ -20,6 +20,8 @@ type environment struct {
 	// another node cannot be reached from here, even where the same address
 	// exists on this node too.
 	far map[string]bool
+	// onLAN reports the networks whose workloads have addresses of a LAN.
+	onLAN map[string]bool
 	// zones are those of the nodes that are in one, zone is this node's.
 	zones map[state.NodeID]string
 	zone  string
@@ -36,6 +38,7 @@ type environment struct {
 
 func newEnvironment(v *state.View, l Local) *environment {
 	s := &environment{l: l, own: l.own(), far: make(map[string]bool), zones: zonesOf(v)}
+	s.onLAN = map[string]bool{}
 	s.zone = s.zones[l.Self]
 	s.networks = networksOf(v, l)
 	s.blind = blindBlocks(v, &l)
@@ -48,6 +51,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 		if v.Networks[i].Local() {
 			s.far[v.Networks[i].Name] = true
 		}
+		s.onLAN[v.Networks[i].Name] = v.Networks[i].OnLAN()
 		s.segments = s.segments || v.Networks[i].Ethernet()
 	}
 	return s

@@ -175,9 +175,9 @@ func (o *origins) count(interfaces []*state.EndpointView, d int) {
 			}
 			if to := o.env.l.LANs[e.Network]; len(to) == 6 && a.Is4() {
 				o.live.count(setLANs, a, nft.Key(nil).Addr(a), string(nft.Key(nil).Ether([6]byte(to))), d)
-				if !e.Lease {
-					o.live.count(setOnLAN, a, nft.Key(nil).Addr(a), "", d)
-				}
+			}
+			if o.env.onLAN[e.Network] && a.Is4() && !e.Lease {
+				o.live.count(setOnLAN, a, nft.Key(nil).Addr(a), "", d)
 			}
 		}
 		for _, x := range interfaces {

@@ -33,7 +33,11 @@ func (c *Boundary) defaultsOps(sn *state.Snapshot) []state.Op {
 	if sn.Has(state.TrustDefaultsID) || sn.View().Trust.Mixed || placement.Chosen(sn.View(), "trust", able) != c.Self {
 		return nil
 	}
-	return []state.Op{putDefaults(state.TrustDefaults{KeepEstablished: true})}
+	// The first node of a new cluster writes its own record together with the rings.
+	for range state.All[state.Range](sn) {
+		return []state.Op{putDefaults(state.TrustDefaults{KeepEstablished: true})}
+	}
+	return nil
 }
 
 func putDefaults(d state.TrustDefaults) state.Op {

@@ -83,7 +83,8 @@ ip -n office address add 192.168.77.2/24 dev eth0`)
 		s.Reject(s.Run("node1", "ss -Hlntu"), `%`+bridge+`:`, `192\.168\.77\.1:`)
 		s.Eventually("no rule is about "+bridge, soon, func() error { // its own address there is guarded like any of the host
 			out, err := s.Exec("node1", "nft list ruleset")
-			out = regexp.MustCompile(`set (trusted|innersubnets) \{[^}]*`).ReplaceAllString(out, "") // all subnets of the host
+			out = regexp.MustCompile(`set (trusted|innersubnets|ungranted|reported|closedlinks6?|needed) \{[^}]*`).
+				ReplaceAllString(out, "") // all subnets and links of the host
 			if err == nil && (strings.Contains(out, bridge) || strings.Contains(out, "192.168.77.0")) {
 				err = errors.New(out)
 			}

@@ -170,6 +170,7 @@ func TestChosenRanges(t *testing.T) {
 	}
 
 	t.Log("a client with the manual's route, and a connection to a service")
+	s.Run("node1", "nodectl trust add 192.168.1.12")
 	s.Run("node2", "ip route add 10.112.0.0/16 via 192.168.1.11")
 	connectFrom(t, s.Lab.Name()+"-node2", "10.112.0.11")
 	s.Reject(join(), "route 10.112", "all nodes")

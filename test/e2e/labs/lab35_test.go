@@ -1,6 +1,7 @@
 package labs
 
 import (
+	"net/netip"
 	"testing"
 
 	"nodenet/internal/lab"
@@ -74,13 +75,14 @@ echo "$ip, router $router, DNS $dns, domain $domain"
 	resolves(laptop, digOffice+"camera.video.home.arpa", camera.Addr)
 	resolves(camera, digVideo+"laptop.office.home.arpa", laptop.Addr)
 
-	s.Say("## A service\n\nIts backend is a workload of the node. Both VLANs resolve its name and reach it:")
+	s.Say("## A service\n\nIts backend is a workload of the node. Both VLANs resolve its name, and reach it once they are trusted:")
 	s.Workload(1, "web", "--label app=web").Serve(80)
 	s.Run("node1", "nodectl service add wiki --vip 10.96.0.80 --port 80 --select app=web")
 	s.Until("node1", "nodectl service show wiki", "web")
 	resolves(laptop, digOffice+"wiki.default.svc.cluster.local", `10\.96\.0\.80`)
 	resolves(camera, digVideo+"wiki.default.svc.cluster.local", `10\.96\.0\.80`)
 	for _, w := range []*scenario.Workload{laptop, camera} {
+		s.Run("node1", "nodectl trust add "+netip.PrefixFrom(netip.MustParseAddr(w.Addr), 24).Masked().String())
 		s.Want(w.Run(curl+"http://10.96.0.80/"), "^web saw "+w.Addr+"$")
 	}
 

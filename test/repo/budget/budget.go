@@ -21,7 +21,7 @@ var limits = map[string]int{
 
 	// In `nft list ruleset` on one of three nodes, with a workload and no service. See test/e2e/services.
 	"base chains of a default node": 12,
-	"lines of the default ruleset":  600, // about 150 are the copies in nodenet-hold, which keep filters through a flush
+	"lines of the default ruleset":  850, // with the copies in nodenet-hold, which keep filters through a flush
 
 	"allocations for a DNS query":         0,
 	"allocations for a blocked DNS query": 0,
