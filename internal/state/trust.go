@@ -146,9 +146,20 @@ func (sn *Snapshot) trustMode() Trust {
 
 func trustChanged(d *derivation, _ edit) { d.dirty.trust = true }
 
+// membersChangeTrust reports whether the members' features give another Trust. They decide only until the record of
+// TrustDefaults exists. Meanwhile they set one of Mixed and KeepEstablished.
+func (d *derivation) membersChangeTrust() bool {
+	if d.sn.Has(TrustDefaultsID) {
+		return false
+	}
+	if len(d.sn.Lacking(FeatureClosedByDefault)) > 0 {
+		return !d.Trust.Mixed
+	}
+	return !d.Trust.KeepEstablished
+}
+
 func (d *derivation) trustStep() {
-	awaitsMembers := (d.changed.Nodes || d.old.Rev == 0) && !d.sn.Has(TrustDefaultsID)
-	if !d.dirty.trust && !awaitsMembers {
+	if !d.dirty.trust && !d.membersChangeTrust() {
 		return
 	}
 	d.Trust = d.sn.trustMode()

@@ -19,6 +19,9 @@ func (c *Boundary) RunDefaults(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
+	if c.Store.Snapshot().Has(state.TrustDefaultsID) {
+		return nil
+	}
 	return c.Keep(ctx, controller.Task{
 		Name: "defaults of trust", Every: time.Minute,
 		Do: func(ctx context.Context) error { return c.Ensure(ctx, c.defaultsOps) },
