@@ -2,7 +2,6 @@ package boundary
 
 import (
 	"context"
-	"time"
 
 	"nodenet/internal/controller"
 	"nodenet/internal/placement"
@@ -23,11 +22,9 @@ func (c *Boundary) RunDefaults(ctx context.Context) error {
 		return nil
 	}
 	return c.Keep(ctx, controller.Task{
-		Name: "defaults of trust", Every: time.Minute,
-		Do: func(ctx context.Context) error { return c.Ensure(ctx, c.defaultsOps) },
-		Only: func(r *state.Record) bool {
-			return r.ID.Kind == state.KindNode && !c.Store.Snapshot().Has(state.TrustDefaultsID)
-		},
+		Name: "defaults of trust",
+		Do:   func(ctx context.Context) error { return c.Ensure(ctx, c.defaultsOps) },
+		Only: func(*state.Record) bool { return !c.Store.Snapshot().Has(state.TrustDefaultsID) },
 	})
 }
 
