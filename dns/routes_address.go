@@ -28,7 +28,7 @@ func (s *Server) ingressFor(v *state.View, q *plugin.Query, webUI bool) (at, cli
 	if ofHost { // its connections come from the address that they go to
 		client = self.Advertise
 	}
-	if !clients.Allows(client, access.PrivateRoutes) || v.DeviceRange.Contains(client) {
+	if q.NoCluster || !clients.Allows(client, access.PrivateRoutes) || v.DeviceRange.Contains(client) {
 		return at, client, false
 	}
 	lans := lansOf(clients, client)

@@ -53,15 +53,16 @@ func (s *Server) openSecure(at site, files tlsFiles) (*server, error) {
 	if at.scheme == "tls" {
 		cfg.NextProtos = []string{"dot"}
 		v := &server{kept: kept}
-		v.close = s.serveStream(at, tls.NewListener(ln, cfg), func() { s.fail(v) }).close
+		v.close = s.serveStream(at, tls.NewListener(screened{ln}, cfg), func() { s.fail(v) }).close
 		return v, nil
 	}
 	cfg.NextProtos = []string{"h2", "http/1.1"}
 	return serveWeb(&http.Server{
 		Handler:     s.dohHandler(at),
+		ConnContext: connContext,
 		ReadTimeout: tcpIdleTimeout, WriteTimeout: tcpWriteTimeout, IdleTimeout: tcpIdleTimeout,
 		MaxHeaderBytes: 16 << 10, ErrorLog: slog.NewLogLogger(supervise.HTTPLog(s.log), slog.LevelError),
-	}, tls.NewListener(ln, cfg), kept), nil
+	}, tls.NewListener(screened{ln}, cfg), kept), nil
 }
 
 // config reads the certificates. A certificate that is renewed is taken up

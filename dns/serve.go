@@ -14,6 +14,7 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/access"
 )
 
 const defaultBufsize = packed.Bufsize
@@ -248,6 +249,9 @@ func (s *Server) runChain(ctx context.Context, q *query) (reply *wire.Msg) {
 		q.Explain(wire.ExtendedErrorCodeProhibited,
 			"the client is not trusted: `nodectl trust add PREFIX` or `acl { allow net PREFIX }` admits it")
 		return plugin.Refusal(wire.RcodeRefused)
+	}
+	if q.block.private && isMasqueraded(ctx) && !q.block.allows(&q.Query) {
+		q.NoCluster = !access.JudgeMasqueraded(access.ClusterNames).Allowed
 	}
 	if q.block.passesEDNS {
 		q.Options = clientOptions(&q.Query)

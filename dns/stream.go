@@ -73,7 +73,7 @@ func (t *streamServer) accept() error {
 			return err
 		}
 		pause = 0
-		from := c.RemoteAddr().(*net.TCPAddr).AddrPort()
+		from := c.RemoteAddr().(interface{ AddrPort() netip.AddrPort }).AddrPort()
 		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
 		if !t.enter(c, from.Addr()) {
 			c.Close()
@@ -143,6 +143,7 @@ func (t *streamServer) serve(c net.Conn, from netip.AddrPort) {
 		length  [2]byte
 	)
 	defer jobs.Wait()
+	ctx := connContext(t.ctx, c)
 	for {
 		if c.SetReadDeadline(time.Now().Add(t.idle())) != nil {
 			return
@@ -165,7 +166,7 @@ func (t *streamServer) serve(c net.Conn, from netip.AddrPort) {
 		busy <- struct{}{} // a client that asks faster than we answer waits
 		jobs.Go(func() {
 			defer func() { <-busy }()
-			t.srv.serve(t.ctx, t.srv.table(t.at), query, from, cmp.Or(t.at.scheme, "tcp"), func(m []byte) {
+			t.srv.serve(ctx, t.srv.table(t.at), query, from, cmp.Or(t.at.scheme, "tcp"), func(m []byte) {
 				out := append(binary.BigEndian.AppendUint16(make([]byte, 0, 2+len(m)), uint16(len(m))), m...)
 				writing.Lock()
 				defer writing.Unlock()

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	wire "github.com/miekg/dns"
-	"golang.org/x/net/ipv4"
-	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
 	"nodenet/dns/batch"
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/access"
+	"nodenet/internal/base/hoplimit"
 )
 
 const (
@@ -121,6 +121,12 @@ func (u *udpServer) loop(c *net.UDPConn) error {
 		return err
 	}
 	in := batch.NewReader(raw, batchSize, wire.DefaultMsgSize)
+	if a := u.at.addr.Addr(); a != u.srv.opt.Resolver && !a.IsLoopback() { // other nodes do not send to those
+		if err := hoplimit.Request(c); err != nil {
+			return err
+		}
+		in.WithControl(hoplimit.Space)
+	}
 	out := batch.NewWriter(raw, batchSize, defaultBufsize)
 	r := new(responder)
 	r.Turn = rand.Uint64() | 1
@@ -158,33 +164,6 @@ func (u *udpServer) loop(c *net.UDPConn) error {
 }
 
 func isTimeout(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
-
-// loopWildcard serves a socket on a wildcard address. An answer has to come from the
-// address that was asked, which the kernel tells with each datagram (IP_PKTINFO,
-// ip(7)).
-func (u *udpServer) loopWildcard(c *net.UDPConn) error {
-	err4 := ipv4.NewPacketConn(c).SetControlMessage(ipv4.FlagDst, true)
-	err6 := ipv6.NewPacketConn(c).SetControlMessage(ipv6.FlagDst, true)
-	if err4 != nil && err6 != nil {
-		return errors.Join(err4, err6)
-	}
-	buf := make([]byte, wire.DefaultMsgSize)
-	for {
-		n, session, err := wire.ReadFromSessionUDP(c, buf)
-		if isTimeout(err) {
-			return errDrained
-		} else if err != nil {
-			return err
-		}
-		from := session.RemoteAddr().(*net.UDPAddr).AddrPort()
-		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
-		if !u.srv.table(u.at).limit.Allow(from.Addr(), time.Now()) {
-			u.srv.metrics.limited.Inc()
-		} else if !u.chain(u.ctx, buf[:n], from, func(b []byte) { _, _ = wire.WriteToSessionUDP(c, b, session) }) {
-			u.srv.metrics.busy.Inc()
-		}
-	}
-}
 
 // udpLoop is what one receive loop works with.
 type udpLoop struct {
@@ -225,16 +204,18 @@ func (u *udpServer) batch(l *udpLoop, n int) {
 			continue // no question is that long
 		}
 		r.Client = from.Addr()
-		if size := r.respond(t, query, room); size > 0 {
+		ctx := u.ctx
+		if access.IsMasqueraded(hoplimit.In(in.Control(i))) {
+			ctx = asMasqueraded(ctx)
+		} else if size := r.respond(t, query, room); size > 0 {
 			out.Reply(in, i, size)
 			u.srv.metrics.observePacked(&r.Writer, &r.tally, r.Now, 0)
 			continue
-		}
-		if r.relay != nil && u.send(l, in.Peer(i)) {
+		} else if r.relay != nil && u.send(l, in.Peer(i)) {
 			continue
 		}
 		reply := func(b []byte) { _, _ = c.WriteToUDPAddrPort(b, from) }
-		if !u.chain(u.ctx, query, from, reply) {
+		if !u.chain(ctx, query, from, reply) {
 			if size := r.Fail(query, room); size > 0 {
 				out.Reply(in, i, size)
 			}

@@ -117,6 +117,12 @@ func (r *route) allows(client netip.Addr) bool {
 	return len(r.Clients) == 0 || within(r.Clients, client)
 }
 
+// refusesMasqueraded reports whether the route is closed to a connection, because that is from a container that has the
+// address of its node. The connection may be nil.
+func (r *route) refusesMasqueraded(c *client) bool {
+	return r.Private && c != nil && c.masqueraded() && !access.JudgeMasqueraded(access.PrivateRoutes).Allowed
+}
+
 // guardedFrom reports whether a route may refuse clients of another one.
 func (r *route) guardedFrom(o *route) bool { return r.Protected() || r.Private && !o.Private }
 

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"nodenet/internal/access"
+	"nodenet/internal/base/hoplimit"
 	"nodenet/internal/base/uptime"
 
 	"golang.org/x/sys/unix"
@@ -31,6 +33,7 @@ type client struct {
 	end      context.CancelFunc
 	waits    waits
 	closed   atomic.Bool
+	hops     atomic.Int32 // of its packets; 0: not read yet
 
 	mu      sync.Mutex
 	streams map[*http.Request]*stream
@@ -41,6 +44,14 @@ type stream struct {
 	waits waits
 	size  int    // of its headers
 	end   func() // frees its places
+}
+
+// masqueraded is access.IsMasqueraded for the client. A balancer names its own clients.
+func (c *client) masqueraded() bool {
+	if c.hops.Load() == 0 {
+		c.hops.Store(int32(hoplimit.OfConn(c.Conn)))
+	}
+	return !c.balancer && access.IsMasqueraded(int(c.hops.Load()))
 }
 
 // Read implements net.Conn.

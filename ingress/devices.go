@@ -34,5 +34,5 @@ func (x *exchange) admitted() bool {
 	if x.caller.proxied && r.devices.Contains(a) {
 		return len(r.Clients) == 0 || within(r.Clients, a)
 	}
-	return r.allows(a)
+	return r.allows(a) && !r.refusesMasqueraded(x.caller.conn)
 }

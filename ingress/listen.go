@@ -60,7 +60,7 @@ func (s *Server) serve(ln net.Listener, secure bool) *portServer {
 			c = proxyproto.NewConn(c, proxyproto.SetReadHeaderTimeout(headerWait))
 		}
 		if secure {
-			c = tls.Server(&held{Conn: c, lasts: from.lasts}, config)
+			c = tls.Server(&held{Conn: c, client: from}, config)
 		}
 		return c
 	}

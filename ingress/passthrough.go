@@ -25,10 +25,10 @@ import (
 // held is a connection that remembers what was read from it until the handshake began.
 type held struct {
 	net.Conn
-	lasts context.Context // until it is closed
-	first []byte
-	known atomic.Bool // the handshake goes on here: nothing more is remembered
-	taken atomic.Bool // the server has lost it
+	client *client // below the PROXY protocol
+	first  []byte
+	known  atomic.Bool // the handshake goes on here: nothing more is remembered
+	taken  atomic.Bool // the server has lost it
 }
 
 // helloBytes limits the first message of TLS, as in nginx. Browsers send 2 KiB.
@@ -114,7 +114,7 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, nil
 	}
 	client := c.RemoteAddr().String()
-	allowed := r.allows(clientOf(client))
+	allowed := r.allows(clientOf(client)) && !r.refusesMasqueraded(c.client)
 	if r.Log {
 		s.log.Info("connection", "client", client, "host", h.ServerName, "route", r.key, "allowed", allowed)
 	}
@@ -135,15 +135,16 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	defer c.Conn.Close()
 	x := &exchange{Server: s, route: r, host: host, path: r.Path, began: time.Now()}
 	x.caller.addr = clientOf(c.RemoteAddr().String())
+	x.caller.conn = c.client
 	defer x.end()
 	if x.ofDevice() {
 		defer x.whileGranted(c.Conn)()
 	}
-	to, err := x.connect(c.lasts)
+	to, err := x.connect(c.client.lasts)
 	if errors.Is(err, errNoBackend) || errors.Is(err, errRerouted) {
 		s.log.Debug("connection not passed through", "route", r.key, "why", r.why)
 		x.countDenial()
-	} else if err != nil && c.lasts.Err() == nil {
+	} else if err != nil && c.client.lasts.Err() == nil {
 		x.failed(err)
 	}
 	if x.unreached != nil {
@@ -154,7 +155,7 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	}
 	x.route.outcome.succeeded()
 	defer to.Close()
-	defer context.AfterFunc(c.lasts, func() { to.Close() })()
+	defer context.AfterFunc(c.client.lasts, func() { to.Close() })()
 	if _, err := to.Write(c.first); err == nil {
 		join(c.Conn, &awaited{Conn: to, arrived: x.attemptSucceeded, ended: func() { x.attemptFailed(false) }})
 	}
@@ -172,7 +173,7 @@ func (x *exchange) connect(ctx context.Context) (to net.Conn, err error) {
 			return to, err
 		}
 		next := x.wait.table.find(x.host, x.path)
-		if !next.PassThrough || !next.allows(x.caller.addr) {
+		if !next.PassThrough || !next.allows(x.caller.addr) || next.refusesMasqueraded(x.caller.conn) {
 			return nil, err
 		}
 		x.route, x.tried = next, nil

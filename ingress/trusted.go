@@ -10,8 +10,9 @@ import (
 // caller is the client of a request: the other end of the connection, or whom a trusted proxy names.
 type caller struct {
 	addr    netip.Addr
-	secure  bool // it uses HTTPS
-	proxied bool // the connection is a trusted proxy's, and may carry the requests of many clients
+	secure  bool    // it uses HTTPS
+	proxied bool    // the connection is a trusted proxy's, and may carry the requests of many clients
+	conn    *client // nil: addr is not that of the other end
 }
 
 func (c caller) scheme() string {
@@ -34,6 +35,9 @@ func callerOf(r *http.Request, trusted []netip.Prefix) caller {
 	c := caller{addr: clientOf(r.RemoteAddr), secure: r.TLS != nil}
 	c.proxied = within(trusted, c.addr)
 	if !c.proxied {
+		if d := connOf(r); d != nil {
+			c.conn = d.client
+		}
 		return c
 	}
 	// The first of several proxies is the one that the client has spoken to.

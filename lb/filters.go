@@ -169,7 +169,7 @@ func dropsOnlyRule(r nft.Rule) nft.Rule {
 			}
 			// The bridge would switch this packet past its policy.
 			return slices.Concat(r[:i], nft.Rule{nft.In(keysPrefix+s.Map, s.Fields...), nft.Drop})
-		case nft.Answer, nft.ClampMSS:
+		case nft.Answer, nft.ClampMSS, nft.SetHops:
 			return nil
 		}
 	}

@@ -60,7 +60,10 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 // settings returns l without what changes with blocks, nodes and machines.
 func (l Local) settings() Local {
 	l.Guests, l.StandIns, l.Gateways, l.NodeAddrs, l.Encryption.Remote = Guests{}, nil, nil, nil, nil
-	l.Floating.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, filter.Boundary{}, false, false
+	l.Floating.Ports = nil
+	l.Boundary = filter.Boundary{}
+	l.Stale = false
+	l.Unrecorded = false
 	l.VIPBlocks = nil
 	l.BridgeMACs = nil
 	l.Bridges = slices.Clone(l.Bridges)

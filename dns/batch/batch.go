@@ -32,6 +32,7 @@ type Reader struct {
 	iovs  []unix.Iovec // two for each: head, and the rest of its buffer
 	addrs []unix.RawSockaddrInet6
 	heads []byte
+	notes []byte // control messages, in equal parts
 	bufs  []byte
 	size  int
 	head  int
@@ -72,9 +73,30 @@ func NewReader(conn syscall.RawConn, n, size int) *Reader {
 	return r
 }
 
+// WithControl makes room for size bytes of control messages with each datagram.
+func (r *Reader) WithControl(size int) {
+	r.notes = make([]byte, len(r.msgs)*size)
+	for i := range r.msgs {
+		r.msgs[i].hdr.Control = &r.notes[i*size]
+		r.msgs[i].hdr.SetControllen(size)
+	}
+}
+
+// Control returns the control messages of the i-th datagram, valid until the next Read.
+func (r *Reader) Control(i int) []byte {
+	if r.notes == nil {
+		return nil
+	}
+	return r.notes[i*r.controlSize():][:r.msgs[i].hdr.Controllen]
+}
+
+func (r *Reader) controlSize() int { return len(r.notes) / len(r.msgs) }
+
 // try is one recvmmsg; false: nothing is there, wait.
 func (r *Reader) try(fd uintptr) bool {
+	control := r.controlSize()
 	for i := range r.msgs[:r.n] { // the kernel has written the real lengths
+		r.msgs[i].hdr.SetControllen(control)
 		r.msgs[i].hdr.Namelen = unix.SizeofSockaddrInet6
 	}
 	for {

@@ -246,7 +246,8 @@ func OfCluster(v *state.View, prefix netip.Prefix) bool {
 
 // nodesOf lists the members' addresses at the first call, because most clients are decided without them.
 func nodesOf(v *state.View, attached []netip.Prefix) func() *netipx.IPSet {
-	nodes, self := v.Nodes, v.NodeByID(v.Self)
+	nodes := v.Nodes
+	self := v.NodeByID(v.Self)
 	// On a VPS, the private address of a member at another site could be any neighbour's.
 	vps := v.Trust.Closed && v.Encryption.Phase == state.PhaseOn && self != nil && !self.Advertise.IsPrivate()
 	return sync.OnceValue(func() *netipx.IPSet {

@@ -107,7 +107,8 @@ func (c *Clients) paintSubnets(p *painter, v *state.View, rules ruleList) {
 		s := &c.Subnets[i]
 		kind, why := c.kindOf(*s, links[s.Interface])
 		if rule := rules.covering(s.Prefix); rule != nil {
-			kind, why = Trusted, "rule "+rule.Key()
+			kind = Trusted
+			why = "rule " + rule.Key()
 			if rule.Deny {
 				kind = Denied
 			}

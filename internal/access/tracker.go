@@ -79,6 +79,7 @@ func (t *Tracker) refresh() {
 	}
 	docker.SetUp = docker.Bridges != nil && t.DockerSetUp()
 	if docker.SetUp != t.docker.SetUp || !slices.Equal(docker.Bridges, t.docker.Bridges) {
-		t.docker, t.clients = docker, nil
+		t.docker = docker
+		t.clients = nil
 	}
 }

@@ -2,6 +2,7 @@
 //
 //	prerouting   to workloads and VIPs ─► boundary ─► routed ─► admit ─► ungranted     routed.go
 //	             to another LAN's external address ───────────► admit                  lanaddrs.go
+//	             from Docker's own networks to a node ────────► masqueraded            masqueraded.go
 //	forward      between the host's other interfaces ─► transit                        transit.go
 //	input        VXLAN ─► tunnel                                                       tunnel.go
 //	both         from a guest LAN ─► guest                                             guestlan.go
@@ -36,6 +37,8 @@ type Boundary struct {
 	// Containers are Docker's own bridges. Only sources in OfContainers count there.
 	Containers   []string
 	OfContainers []netip.Prefix
+	// Masqueraded are those of them that other nodes must not take for this one, also at the Floating IPs of their servers.
+	Masqueraded, Floating []netip.Prefix
 
 	Inner []netip.Prefix // the subnets of the interfaces that are no Edges
 	// Remote are the LANs of other nodes. Only trusted clients reach external addresses there through this node.
@@ -99,7 +102,7 @@ func (b *Boundary) Sets(c Cluster) []nft.Set {
 			links("vouched", "lo", c.WireGuard), links(InnerLinks, slices.Concat(c.Links, b.Containers)...)},
 		addresses("guarded", c.Guarded), addresses("trusted", b.Trusted), addresses("atedges", b.AtEdges),
 		addresses("ofcontainers", b.OfContainers), addresses("plain", b.Plain),
-		b.routedSets(), b.lanAddrSets(), b.Transit.sets(), b.tunnelSets(), b.Guests.sets())
+		b.routedSets(), b.masqueradedSets(), b.lanAddrSets(), b.Transit.sets(), b.tunnelSets(), b.Guests.sets())
 }
 
 // Chains returns those that the rules of this package jump to, except for those of Routed and LateRouted.

@@ -64,10 +64,11 @@ func between(clients []netipx.IPRange, to netipx.IPRange) (elems []nft.Elem) {
 // Routed returns the rules of Chain, and the chains behind them.
 func Routed() ([]nft.Rule, []nft.Chain) {
 	rules := []nft.Rule{{nft.MatchReply{}, nft.Accept}, {nft.In("links", nft.Iif), nft.Accept}}
+	rules = append(rules, toMasqueraded()...)
 	for _, v := range nft.Versions {
 		rules = append(rules, nft.Rule{nft.In(v.Name("guarded"), v.Daddr()), nft.GoTo("routed")})
 	}
-	return rules, []nft.Chain{routed("routed", nft.Version.Daddr, "ungranted"), ungranted(nft.RouteOif)}
+	return rules, append(masqueradedChains(), routed("routed", nft.Version.Daddr, "ungranted"), ungranted(nft.RouteOif))
 }
 
 // LateRouted returns the same check for packets that are translated and routed already, so that table nodenet-hold

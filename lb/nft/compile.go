@@ -404,6 +404,15 @@ func (c *compiler) stmt(s Stmt) {
 		}
 		c.add(&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: code})
 	case While:
+	case SetHops: // [ immediate reg 1 0x000000c8 ] [ payload write reg 1 => 1b @ network header + 8 csum_type 1 csum_off 10 ]
+		c.need(s.V)
+		write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader,
+			Offset: [...]uint32{V4: 8, V6: 7}[s.V], Len: 1}
+		if s.V == V4 {
+			write.CsumType = expr.CsumTypeInet
+			write.CsumOffset = 10
+		}
+		c.add(&expr.Immediate{Register: 1, Data: []byte{s.Hops}}, write)
 	case Notrack:
 		c.add(&expr.Notrack{})
 	case Lift: // [ payload write reg 1 => 6b @ link header + 0 ] [ meta set pkttype with reg 1 ]

@@ -187,6 +187,11 @@ type (
 	}
 	// Notrack keeps the packet out of conntrack and so out of NAT.
 	Notrack struct{}
+	// SetHops overwrites the hop limit, or TTL, of a packet of one version.
+	SetHops struct {
+		V    Version
+		Hops uint8
+	}
 	// Count counts the packets that reach it.
 	Count struct{}
 	// ClampMSS lowers the maximum segment size, if the packet has the option,

@@ -147,7 +147,10 @@ func (s Reject) String() string {
 	return "reject with icmp port-unreachable"
 }
 func (Notrack) String() string { return "notrack" }
-func (Count) String() string   { return "counter" }
+func (s SetHops) String() string {
+	return fmt.Sprint([...]string{V4: "ip ttl", V6: "ip6 hoplimit"}[s.V], " set ", s.Hops)
+}
+func (Count) String() string { return "counter" }
 func (s ClampMSS) String() string {
 	if s.Size != 0 {
 		return fmt.Sprintf("tcp option maxseg size set %d", s.Size)

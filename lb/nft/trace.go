@@ -31,7 +31,8 @@ type Verdict struct {
 	DNAT       bool // Target is not where the packet was sent to
 	Masquerade bool
 	Notrack    bool
-	Clamp      bool // its maximum segment size is lowered to what the way allows
+	Hops       uint8 // the hop limit that it is given; 0: none
+	Clamp      bool  // its maximum segment size is lowered to what the way allows
 	// Lift is the MAC that a bridged packet is sent to instead of its
 	// neighbour's; empty: it is switched as usual.
 	Lift string
@@ -222,6 +223,8 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 		case Learn, Unlearn, Note, Count, CountIn, SetMark, SetTrace, Offload, While: // of no use to this packet
 		case ClampMSS:
 			t.v.Clamp = t.v.Clamp || s.Size == 0 // a fixed size says nothing about the path
+		case SetHops:
+			t.v.Hops = s.Hops
 		case Notrack:
 			t.v.Notrack = true
 		case DNATAddr:

@@ -21,6 +21,11 @@ func boundary(v *state.View, h *Host) filter.Boundary {
 	b := filter.Boundary{Underlay: h.Local.UnderlayDev, Containers: c.Docker, Guests: guestLANs(v, h),
 		Transit: transit(v, h, nics), Tunnels: tunnels(v, h)}
 	addClients(&b, v, h)
+	if b.Masqueraded = c.Masqueraded(); len(b.Masqueraded) > 0 {
+		for _, a := range v.FloatingAddrs(state.RoleIngress | state.RoleDNS) {
+			b.Floating = append(b.Floating, access.Single(a))
+		}
+	}
 	for i := range v.Networks {
 		n := &v.Networks[i]
 		if n.Overlay == spec.OverlayRoutes || n.Overlay == spec.OverlayAuto || n.Phase == state.PhaseCarry {

@@ -1,12 +1,11 @@
 package policy
 
 import (
-	"errors"
 	"fmt"
-	"net"
-	"sync"
+	"net/netip"
+	"path/filepath"
+	"slices"
 	"testing"
-	"time"
 
 	"nodenet/internal/access"
 	"nodenet/internal/lab"
@@ -30,6 +29,12 @@ type visitor struct {
 	v4, v6 string
 	setUp  string // a further command for node1
 }
+
+// vm is the machine that the others try to reach through node1.
+var vm = visitor{link: "vm", v4: "192.168.56.", v6: "fd56::"}
+
+// becomeRouter is what Docker and libvirt do at their start.
+const becomeRouter = "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.default.forwarding=1"
 
 var visitors = []visitor{
 	{link: "office", kind: access.LAN, v4: "192.168.2.", v6: "fd02::"},
@@ -55,6 +60,11 @@ var closedTargets = []struct {
 	{access.Transit, "192.168.56.50:80", "[fd56::50]:80"},
 }
 
+// addrs returns the addresses on the link that end in a number.
+func (v visitor) addrs(last string) [2]netip.Addr {
+	return [2]netip.Addr{netip.MustParseAddr(v.v4 + last), netip.MustParseAddr(v.v6 + last)}
+}
+
 func (v visitor) plug(s *scenario.Scenario) {
 	s.Netns(v.link)
 	s.Shell("node1", fmt.Sprintf(`link=%s v4=%s v6=%s
@@ -65,43 +75,11 @@ func (v visitor) plug(s *scenario.Scenario) {
 		`, v.link, v.v4, v.v6)+v.setUp)
 }
 
-// compareWithAccess connects from each visitor to each target, and returns the cells that differ from access.Decide.
-func compareWithAccess(s *scenario.Scenario) error {
-	var mu sync.Mutex
-	var wrong []error
-	var probes sync.WaitGroup
-	probe := func(v visitor, kind access.Target, to string) {
-		probes.Go(func() {
-			err := s.Existing(v.link).Do(func() error {
-				c, err := net.DialTimeout("tcp", to, 2*time.Second)
-				if err == nil {
-					_ = c.Close()
-				}
-				return err
-			})
-			mu.Lock()
-			defer mu.Unlock()
-			if want := access.Decide(v.kind, kind, access.Settings{}); want.Allowed != (err == nil) {
-				wrong = append(wrong, fmt.Errorf("%s to %s: connected %t, but %+v", v.link, to, err == nil, want))
-			}
-		})
-	}
-	for _, v := range visitors {
-		probe(v, access.Published, v.v4+"1:30080")
-		probe(v, access.Published, "["+v.v6+"1]:30080")
-		for _, target := range closedTargets {
-			probe(v, target.kind, target.v4)
-			probe(v, target.kind, target.v6)
-		}
-	}
-	probes.Wait()
-	return errors.Join(wrong...)
-}
-
-// TestClosedByDefault: real connections of each kind of outside client get what access.Decide says.
-func TestClosedByDefault(t *testing.T) {
+// closedLab has two nodes with a target of each kind, and the visitors.
+func closedLab(t *testing.T) *prober {
+	t.Helper()
 	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: closedNodefile})
-	for _, v := range append([]visitor{{link: "vm", v4: "192.168.56.", v6: "fd56::"}}, visitors...) {
+	for _, v := range append([]visitor{vm}, visitors...) {
 		v.plug(s)
 	}
 	s.Existing("vm").Serve(80)
@@ -110,25 +88,61 @@ func TestClosedByDefault(t *testing.T) {
 		s.Workload(node, fmt.Sprint("db", node), fmt.Sprintf("--network vault --ip 10.245.%d.5 --label app=db%[1]d", node)).Serve(80)
 	}
 	s.Shell("node1", `nodectl service add web --vip 10.96.0.30 --port 80 --node-port 30080 --select app=web2
-		nodectl service add db --vip 10.96.0.31 --port 80 --select app=db2`)
+		nodectl service add db --vip 10.96.0.31 --port 80 --select app=db2
+		nodectl ingress add `+privateHost+` web --private --allow-http
+		nodectl ingress add `+publicHost+` web --allow-http`)
 	for _, to := range []string{"10.245.2.5", "10.96.0.31"} { // the control: the closed targets do respond
 		s.Until(scenario.Machine, "ip netns exec db1 curl -sf -m 2 http://"+to+"/")
 	}
 	s.Until("node1", "curl -sf -m 2 http://192.168.56.50/")
-	holds := func(when string) {
-		s.Eventually("the table holds "+when, soon, func() error { return compareWithAccess(s) })
+	return newProber(s)
+}
+
+// TestClosedByDefault: real packets of each kind of outside client get what access.Decide says.
+func TestClosedByDefault(t *testing.T) {
+	p := closedLab(t)
+	s := p.s
+	byKind := func(v visitor, _ netip.Addr, kind access.Target) access.Verdict {
+		return access.Decide(v.kind, kind, access.Settings{})
+	}
+	holds := func(when string, cells func(visitor) []cell) {
+		s.Eventually("the table holds "+when, soon, func() error { return p.compare(visitors, cells, byKind) })
 	}
 
-	holds("by default")
+	holds("by default", p.allCells)
 	s.Until("node1", "nodectl status", `192\.168\.2\.50 was refused`, `nodectl trust add 192\.168\.2\.50`)
 	s.Reject(s.Run("node1", "nodectl status"), `198\.51\.100\.50`, `192\.168\.4\.50`)
 	s.Want(s.Fail("node1", "nodectl policy test --from 172.17.0.50 --to web1:80"), "denied", "Docker's own networks")
 
 	s.Shell("node1", "nft delete table inet nodenet")
-	holds("after a firewall's reload")
+	holds("after a firewall's reload", p.allCells)
 	s.Run(scenario.Machine, "nodectl lab kill node1")
-	holds("while the daemon is stopped")
+	holds("while the daemon is stopped", p.kernelCells)
 	s.Shell("node1", "nft delete table inet nodenet; nft delete table bridge nodenet")
 	s.Run(scenario.Machine, "nodectl lab start node1")
-	holds("after a start without rules")
+	holds("after a start without rules", p.allCells)
 }
+
+// TestMasqueradedContainer: another node tells a container from the host whose address it has.
+func TestMasqueradedContainer(t *testing.T) {
+	p := closedLab(t)
+	s := p.s
+	s.Shell("node1", becomeRouter+"; ip address add fd01::11/64 dev eth0 nodad")
+	s.Run("node2", "ip address add fd01::12/64 dev eth0 nodad")
+	atNode2 := func(visitor) []cell {
+		return slices.Concat(serverCells(netip.MustParseAddr("192.168.1.12")), serverCells(netip.MustParseAddr("fd01::12")))
+	}
+	holds := func(v visitor) {
+		s.Eventually(fmt.Sprint(v.link, " is of kind ", v.kind), soon, func() error {
+			return p.compare([]visitor{v}, atNode2, func(_ visitor, _ netip.Addr, kind access.Target) access.Verdict {
+				return access.Decide(v.kind, kind, access.Settings{})
+			})
+		})
+	}
+	holds(visitor{link: nodeNetns(s, 1), kind: access.Node})
+	holds(visitor{link: "docker0", kind: access.Container})
+	s.Shell("node1", "nodectl trust add 172.17.0.0/24 --on node1; nodectl trust add fd17::/64 --on node1")
+	holds(visitor{link: "docker0", kind: access.Trusted})
+}
+
+func nodeNetns(s *scenario.Scenario, node int) string { return filepath.Base(s.Lab.Node(node).Netns) }

@@ -120,6 +120,7 @@ func TestPlanDrainWithStaticRoutes(t *testing.T) {
 	s := planLab(t, "")
 	local, pc := s.Workload(2, "local", ""), s.Host("pc", "192.168.1.50")
 	pc.Run("ip route replace default via 192.168.1.12")
+	s.Run("node2", "nodectl trust add 192.168.1.50")
 	s.Want(s.Run("node1", "nodectl announcements --node node2"), `^198.51.100.1 +address +web.default +static +unmanaged`,
 		`^198.51.100.2 +address +ingress +static`)
 	for _, target := range []string{"web", "198.51.100.2", "--from 203.0.113.10 198.51.100.1:80",

@@ -149,6 +149,7 @@ func TestSystemPeersInRanges(t *testing.T) {
 	w.check(err)
 	defer backend.Close()
 	host.Run("nodectl service add old --port 7000 --vip 10.112.9.9 --backend 192.168.1.2")
+	host.Run("nodectl trust add 172.17.0.0/16")
 	pool := w.start(host, "pool", "")
 	idle, err := pool.dial("tcp", "10.112.9.9:7000")
 	w.check(err)
