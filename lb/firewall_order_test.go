@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -23,6 +24,7 @@ var filteredLinks = map[string]string{
 	"nn-pods": "10.244.0.",
 	"nv-pods": "10.244.1.",
 	"nn-lan":  "192.168.1.",
+	"nn-wire": "192.168.2.",
 	"eth0":    "192.0.2.",
 	"eth1":    "198.51.100.",
 }
@@ -48,7 +50,7 @@ func newFilteringHost(t *testing.T) *filteringHost {
 	h.behind["nv-other"] = relayed
 
 	h.keeper = hostfw.New(hostfw.Options{Logger: slog.New(slog.DiscardHandler), Wake: func() {},
-		Traffic: func() ([]string, []netip.Prefix) { return []string{"nn-pods", "nn-lan", "nv-pods"}, nil }})
+		Traffic: func() ([]string, []netip.Prefix) { return []string{"nn-pods", "nn-lan", "nn-wire", "nv-pods"}, nil }})
 	return h
 }
 
@@ -68,9 +70,10 @@ func (h *filteringHost) check() {
 		}
 		defer func() { _ = c.Close() }()
 		h.keeper.Check(c, hostfw.Devices{
-			Bridges: []string{"nn-pods"},
-			Ranges:  []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")},
-			LANs:    []hostfw.LAN{{Bridge: "nn-lan", Workloads: []netip.Prefix{netip.MustParsePrefix("192.168.1.128/25")}}},
+			Bridges:  []string{"nn-pods"},
+			Ranges:   []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")},
+			LANs:     []hostfw.LAN{{Bridge: "nn-lan", Workloads: []netip.Prefix{netip.MustParsePrefix("192.168.1.128/25")}}},
+			Segments: []hostfw.LAN{{Bridge: "nn-wire", Workloads: []netip.Prefix{netip.MustParsePrefix("192.168.2.128/25")}}},
 		})
 		if left, err := h.keeper.Integrate(nil, false, true); err != nil || len(left) > 0 {
 			h.t.Errorf("left to do: %q, %v", left, err)
@@ -129,7 +132,7 @@ func TestOperatorsDropsComeFirst(t *testing.T) {
 
 				h.wantPath("eth1", "nn-pods", true)
 				h.wantPath("eth1", "nv-pods", true)
-				for _, outside := range []string{"eth0", "nv-other", "nn-lan"} {
+				for _, outside := range []string{"eth0", "nv-other", "nn-lan", "nn-wire"} {
 					h.wantPath(outside, "nn-pods", false)
 				}
 				if name == "inserted" && first == "ours" {
@@ -140,6 +143,46 @@ func TestOperatorsDropsComeFirst(t *testing.T) {
 				h.wantPath("nv-pods", "nn-pods", true)
 			})
 		}
+	}
+}
+
+// firewalldZones has the zones public and drop, and a policy. The client on eth0 is banned.
+const firewalldZones = `table inet firewalld {
+	chain filter_FWD_policy_x_deny { ip saddr 203.0.113.2 drop; }
+	chain filter_FWD_policy_x { jump filter_FWD_policy_x_deny; }
+	chain filter_FWD_public_deny { ip saddr 192.168.1.2 drop; }
+	chain filter_FWD_public { jump filter_FWD_policy_x; jump filter_FWD_public_deny; %s }
+	chain filter_FWD_drop_deny { }
+	chain filter_FWD_drop { jump filter_FWD_drop_deny; %s }
+	chain zones { %s }
+	chain filter_FORWARD { type filter hook forward priority 10; ct state established,related accept; jump zones; reject; }
+}`
+
+func TestFirewalldDropsComeFirst(t *testing.T) {
+	for name, rules := range map[string]string{
+		"version 1": fmt.Sprintf(firewalldZones, "reject;", "drop;", "ip saddr 192.0.2.2 goto filter_FWD_drop; goto filter_FWD_public;"),
+		"version 2": fmt.Sprintf(firewalldZones, "", "",
+			"ip saddr 192.0.2.2 jump filter_FWD_drop; ip saddr 192.0.2.2 drop; jump filter_FWD_public; reject;"),
+		"a ban by a set": fmt.Sprintf(firewalldZones, "reject;", "drop;",
+			"ip saddr { 192.0.2.2, 192.0.2.9 } goto filter_FWD_drop; goto filter_FWD_public;"),
+		"drop is the default zone": fmt.Sprintf(firewalldZones, "reject;", "drop;",
+			"ip saddr { 192.0.2.2, 192.168.1.2, 203.0.113.2 } drop; goto filter_FWD_drop;"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newFilteringHost(t)
+			h.nft(rules, "-f", "-")
+			h.keeper.SetFirewalls([]string{hostfw.Firewalld})
+			h.check()
+
+			h.wantPath("eth1", "nn-pods", true)
+			h.wantPath("eth1", "nv-pods", true)
+			h.wantPath("nn-pods", "eth0", true)
+			h.wantPath("nv-pods", "nn-pods", true)
+			h.wantPath("eth1", "eth0", false)
+			for _, outside := range []string{"eth0", "nv-other", "nn-lan"} {
+				h.wantPath(outside, "nn-pods", false)
+			}
+		})
 	}
 }
 

@@ -36,14 +36,22 @@ func sharedBridges(want *desired) hostfw.Devices {
 	d := hostfw.Devices{HostBridges: want.l.HostBridges}
 	for i := range want.v.Networks {
 		n := &want.v.Networks[i]
-		if want.l.LANs[n.Name] == nil {
+		if want.l.LANs[n.Name] == nil && !n.Ethernet() {
 			continue
 		}
 		workloads := without(n.Prefix.Masked(), n.Withheld())
 		for _, r := range n.Reserved {
 			workloads = append(workloads, host(r.Addr))
 		}
-		d.LANs = append(d.LANs, hostfw.LAN{Bridge: n.BridgeName(), Workloads: maximal(workloads)})
+		if want.l.LANs[n.Name] == nil && n.Prefix6.IsValid() {
+			workloads = append(workloads, n.Prefix6)
+		}
+		lan := hostfw.LAN{Bridge: n.BridgeName(), Workloads: maximal(workloads)}
+		if want.l.LANs[n.Name] == nil {
+			d.Segments = append(d.Segments, lan)
+		} else {
+			d.LANs = append(d.LANs, lan)
+		}
 	}
 	return d
 }

@@ -50,6 +50,7 @@ type Devices struct {
 	// HostBridges have the host's addresses, and lead to other machines.
 	HostBridges []string
 	LANs        []LAN
+	Segments    []LAN // with `overlay ethernet`, whose ports and remotes also lead to other machines
 	// Outside are backends that clients outside reach by none of our devices.
 	Outside []netip.Addr
 	Spans   []Span

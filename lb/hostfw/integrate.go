@@ -28,9 +28,10 @@ var places = []ForeignChain{
 	{"ip6", "filter", "DOCKER-USER", Docker},
 	{"ip", "filter", "ufw-before-forward", UFW},
 	{"ip6", "filter", "ufw6-before-forward", UFW},
-	{"inet", "firewalld", "filter_FORWARD", Firewalld},
-	ufwInput, firewalldInput,
+	firewalldForward, ufwInput, firewalldInput,
 }
+
+var firewalldForward = ForeignChain{"inet", "firewalld", "filter_FORWARD", Firewalld}
 
 // These places are for packets to the host itself. They get a rule for the WireGuard device alone.
 var (
@@ -172,9 +173,11 @@ type placed struct {
 	there bool         // the chain exists
 	owned bool         // its table may be changed by its owner's socket only
 	spare bool         // its firewall runs without this chain, and needs no rules of ours
+	alone bool         // its firewall has no last places
 	rules []taggedRule // of ours
 
-	// For lastPlaces:
+	// For last places:
+	bans      bool     // the operator has sent its clients there to be dropped
 	enters    []string // the firewalls to whose early places the chain jumps
 	before    uint64   // the handle of the rule that ours precede; 0: they end the chain
 	misplaced bool     // ours are elsewhere
@@ -235,8 +238,8 @@ func planFirewalls(have []placed, want []string, rules accepts) []firewallOp {
 	var ops []firewallOp
 	for _, p := range have {
 		var should []passRule
-		if p.there && !p.owned && p.serves(want...) {
-			should = rules.at(p.ForeignChain)
+		if p.there && !p.owned && !p.bans && p.serves(want...) {
+			should = rules.at(p)
 		}
 		var is []passRule
 		for _, r := range p.rules {

@@ -27,7 +27,8 @@ func (k *kernel) listPlaces() ([]placed, error) {
 		return nil, err
 	}
 	var out []placed
-	for _, p := range slices.Concat(places, lastPlaces) {
+	zones := s.zones()
+	for _, p := range slices.Concat(places, lastPlaces, zones) {
 		c := s.chain(p.Family, p.Table, p.Chain)
 		if c.err != nil {
 			return nil, c.err
@@ -36,6 +37,8 @@ func (k *kernel) listPlaces() ([]placed, error) {
 			return t.Family == nft.Families[p.Family] && t.Name == p.Table && t.Flags&nftables.TableFlagOwner != 0
 		})}
 		at.spare = p.Firewall == Docker && s.dockerUsesNftables()
+		at.alone = p == firewalldForward && len(zones) == 0
+		at.bans = p.isZone() && s.bans(p)
 		for _, r := range c.rules {
 			if isOurs(r) {
 				var pass passRule // an edited rule comes out as a different one, and is replaced

@@ -17,8 +17,7 @@ import (
 //	           last: all other packets of ours
 //	           the default: a final DROP or REJECT, ufw's logging, UNPUBLISHED-PORTS, the policy
 //
-// The end of DOCKER-USER would not do, because a RETURN there admits a client. firewalld gets all rules early: it accepts
-// translated connections before any zone, and each zone ends with its own reject.
+// The end of DOCKER-USER would not do, because a RETURN there admits a client. For firewalld, see zones.go.
 
 // lastPlaces are shared by Docker and ufw, so they name no firewall.
 var lastPlaces = []ForeignChain{
@@ -26,7 +25,7 @@ var lastPlaces = []ForeignChain{
 	{Family: "ip6", Table: "filter", Chain: "FORWARD"},
 }
 
-func (c ForeignChain) isLast() bool { return slices.Contains(lastPlaces, c) }
+func (c ForeignChain) isLast() bool { return slices.Contains(lastPlaces, c) || c.isZone() }
 
 // accepts are the rules that we keep in other firewalls.
 type accepts struct {
@@ -35,13 +34,13 @@ type accepts struct {
 }
 
 // at returns the rules that belong into a place.
-func (a accepts) at(place ForeignChain) []passRule {
+func (a accepts) at(place placed) []passRule {
 	rules := a.early
-	if place.isLast() || place.isInput() || place.Firewall == Firewalld {
+	if place.isLast() || place.isInput() || place.alone {
 		rules = a.all
 	}
 	return slices.DeleteFunc(slices.Clone(rules), func(r passRule) bool {
-		return !r.at(place) || place.isLast() && slices.Contains(a.early, r)
+		return !r.at(place.ForeignChain) || place.isLast() && slices.Contains(a.early, r)
 	})
 }
 
@@ -81,7 +80,8 @@ func (d Devices) workloadRanges() []netip.Prefix {
 // withoutLANs replaces a rule that covers a bridge with machines of others by rules for the workloads alone.
 func withoutLANs(r passRule, links []string, d Devices) (out []passRule) {
 	shared := slices.Clone(d.HostBridges)
-	for _, l := range d.LANs {
+	lans := slices.Concat(d.LANs, d.Segments)
+	for _, l := range lans {
 		shared = append(shared, l.Bridge)
 	}
 	covers := func(name string) bool { return matches(r.device, name) }
@@ -93,7 +93,7 @@ func withoutLANs(r passRule, links []string, d Devices) (out []passRule) {
 			out = append(out, passRule{device: name})
 		}
 	}
-	for _, l := range d.LANs {
+	for _, l := range lans {
 		for _, p := range l.Workloads {
 			if covers(l.Bridge) {
 				out = append(out, passRule{device: l.Bridge, network: p})
@@ -103,7 +103,7 @@ func withoutLANs(r passRule, links []string, d Devices) (out []passRule) {
 	return out
 }
 
-// findEnd notes where the last rules belong in FORWARD, and whether they are there.
+// findEnd notes where the last rules belong in their chain, and whether they are there.
 func (p *placed) findEnd(forward *chain) {
 	others := slices.DeleteFunc(slices.Clone(forward.rules), isOurs)
 	start := 0

@@ -142,3 +142,21 @@ func TestSingleAddresses(t *testing.T) {
 		}
 	}
 }
+
+// TestHostOnlyBridge: where an earlier release has set ip_forward, a public neighbour reaches only public bridges.
+func TestHostOnlyBridge(t *testing.T) {
+	v := state.NewView(state.View{Trust: state.Trust{Closed: true}}, nil, nil)
+	uplink := netip.MustParsePrefix("203.0.113.7/24")
+	h := Host{Plan: new(overlay.Plan), Clients: access.Derive(v, access.Host{Addrs: []access.Address{
+		{Interface: "eth0", Prefix: uplink},
+		{Interface: "hostonly", Prefix: netip.MustParsePrefix("192.168.56.1/24")},
+		{Interface: "routed", Prefix: netip.MustParsePrefix("198.51.100.1/29")},
+	}})}
+	h.Router[nft.V4].Hidden = true
+	h.Local.Reachable = []netip.Addr{uplink.Addr()}
+	h.Local.Devices = map[string]host.Device{"eth0": {MAC: "02:00:00:00:00:01", Addrs: []netip.Prefix{uplink}}}
+	want := []filter.Crossing{{In: "eth0", Out: "hostonly"}}
+	if got := boundary(v, &h).Transit.Denied[nft.V4]; !slices.Equal(got, want) {
+		t.Errorf("no transit for %v, want %v", got, want)
+	}
+}

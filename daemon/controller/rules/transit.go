@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/api"
 	"nodenet/internal/access"
 	"nodenet/internal/state"
 	"nodenet/lb/filter"
@@ -32,6 +33,9 @@ func transit(v *state.View, h *Host, nics []nic) filter.Transit {
 		settings := access.Settings{Router: h.Router[version].Forwards}
 		if !v.Trust.Mixed && !access.Decide(access.Outsider, access.Transit, settings).Allowed {
 			t.Closed[version] = closure(h.Router[version], links, nics)
+			if t.Closed[version].Mutual {
+				t.Denied[version] = append(t.Denied[version], toHostOnly(h, version, links, nics)...)
+			}
 		}
 	}
 	for _, name := range links {
@@ -74,6 +78,26 @@ func closure(r overlay.Router, links []string, nics []nic) filter.Closure {
 		return filter.Closure{Links: links}
 	}
 	return filter.Closure{Links: append(namesOf(nics), r.Without...), Mutual: true}
+}
+
+// toHostOnly returns the paths from untrusted neighbours to links without a public subnet, such as a bridge of VMs.
+// A program that needs forwarding for such a link connects outwards, or translates.
+func toHostOnly(h *Host, version nft.Version, links []string, nics []nic) (paths []filter.Crossing) {
+	for _, out := range links {
+		isPublic := func(s api.Subnet) bool {
+			a := s.Prefix.Addr()
+			return s.Interface == out && nft.VersionOf(a) == version && !state.OfSite(a)
+		}
+		if slices.ContainsFunc(h.Clients.Subnets, isPublic) || slices.Contains(namesOf(nics), out) {
+			continue
+		}
+		for _, in := range nics {
+			if slices.Contains(h.Clients.Edges, in.name) {
+				paths = append(paths, filter.Crossing{In: in.name, Out: out})
+			}
+		}
+	}
+	return paths
 }
 
 // nic is an Ethernet interface with other machines behind it. Bridges of containers and VMs are none.

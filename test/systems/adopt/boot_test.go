@@ -44,7 +44,7 @@ func TestSystemDockerWithoutPolicy(t *testing.T) {
 	h.install()
 	h.Until("grep -x 1 /proc/sys/net/ipv4/conf/eth0/forwarding")
 	h.Run(`install dockerd /usr/sbin; systemctl unmask docker docker.socket
-		echo '{"net/ipv4/ip_forward": {}}' >/var/lib/nodenet/forwarding.json`) // as release 0.4.0 leaves it
+		cd /var/lib/nodenet; echo '{"net/ipv4/ip_forward": {}}' >new; mv new forwarding.json`) // as release 0.4.0 leaves it
 	h.Reboot()
 	h.shows("the host stays as it was", "iptables rule: -P FORWARD ACCEPT: iptables", lansApart, published, unpublished)
 
