@@ -246,6 +246,7 @@ func (s *Server) runChain(ctx context.Context, q *query) (reply *wire.Msg) {
 	}()
 	q.Block = q.block.name
 	if !s.admits(q.block, &q.Query) {
+		s.opt.Trust.NoteRefusal(q.Client.Addr().Unmap())
 		q.Explain(wire.ExtendedErrorCodeProhibited,
 			"the client is not trusted: `nodectl trust add PREFIX` or `acl { allow net PREFIX }` admits it")
 		return plugin.Refusal(wire.RcodeRefused)

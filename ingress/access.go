@@ -21,6 +21,9 @@ func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) boo
 	case !x.admitted() || x.relaysOutsider(r) || t.evaded(x.route, x.host, x.path) != nil ||
 		t.evadedByEscape(x.route, x.host, r.URL) != nil:
 		x.status = http.StatusForbidden
+		if x.route.Private && x.opt.Refused != nil {
+			x.opt.Refused(x.caller.addr)
+		}
 	case x.route.PassThrough: // on a connection for another name: the client opens a new one (RFC 9110 section 15.5.20)
 		x.status = http.StatusMisdirectedRequest
 	case x.tooFast(w):

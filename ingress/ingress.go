@@ -58,6 +58,8 @@ type Options struct {
 	// Listen opens a port that the Keeper lacks. Nil: the function Listen.
 	Listen func(port uint16) (net.Listener, error)
 	WebUI  WebUI // nil: its route responds 404
+	// Refused is told the clients that a private route has refused. It may be nil.
+	Refused func(netip.Addr)
 }
 
 // WebUI serves the requests of the route from spec.FromWebUI. They come by HTTPS from a trusted client.

@@ -93,7 +93,7 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 	})
 }
 
-const refuseQuestion = "After the last node's upgrade, these clients keep their connections, but can open no new ones. Continue?"
+const refuseQuestion = "After the last node's upgrade, such clients keep their connections, but can open no new ones. Continue?"
 
 func stopQuestion(hosts []string) string {
 	return fmt.Sprintf("A release before %s runs on %s. Read the changelog's upgrade steps for each later release.\n"+

@@ -130,6 +130,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Explain:      sockets.Explain,
 		Certificates: n.certs,
 		WebUI:        webUIHandler(),
+		Refused:      func(client netip.Addr) { n.sync.trusted.NoteRefusal(client) },
 	}
 	if n.sockets != nil {
 		ingressOptions.Keeper = fdstore.New(n.sockets, ingressSockets, log("ingress"))

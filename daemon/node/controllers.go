@@ -63,6 +63,7 @@ import (
 	"nodenet/gossip"
 	"nodenet/ingress"
 	"nodenet/ingress/webroutes"
+	"nodenet/internal/access"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
@@ -90,6 +91,7 @@ type controllers struct {
 	health      *health.Health
 	attachments *attach.Attachments
 	boundary    *boundary.Boundary
+	refusals    access.Refusals
 	policies    *policy.Policies
 	webRoutes   *webroutes.Routes
 	names       *names.Names
@@ -237,7 +239,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 	})
 	n.declarer.Initial = n.initialRecords
-	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow, Refused: n.lb.RefusedClients}
+	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow, Refused: n.refusedClients}
 	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Clients: n.clientsNow, Dir: n.dir}); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net/netip"
 	"net/url"
 	"slices"
 
@@ -22,6 +23,7 @@ import (
 
 func (n *Node) newTracker() *access.Tracker {
 	return &access.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed, BGP: access.BGPOf(n.Config.BGP),
+		Refusals:    &n.refusals,
 		IsDocker:    func(link string) bool { return n.dockerBridges.MayBe(link) }, // those are loaded later
 		DockerSetUp: func() bool { return slices.Contains(setup.DockerDNS("/"), n.Config.ServiceRange.DNS) }}
 }
@@ -63,4 +65,12 @@ func (n *Node) exposure(ctx context.Context, q url.Values) ([]api.NodeExposure, 
 	sources, err := node.List(ctx, q.Get("from"))
 	return []api.NodeExposure{{Sources: sources, Announced: node.Routed(), Asked: api.Asked{Node: n.Config.Node.Name,
 		ID: string(n.Self), State: state.Alive.String(), Address: node.Host.Advertise, Version: n.opts.Version}}}, err
+}
+
+// refusedClients returns those that the kernel, DNS or the ingress has refused, sorted.
+func (n *Node) refusedClients() ([]netip.Addr, error) {
+	clients, err := n.lb.RefusedClients()
+	clients = append(clients, n.refusals.Clients()...)
+	slices.SortFunc(clients, netip.Addr.Compare)
+	return slices.Compact(clients), err
 }

@@ -25,6 +25,7 @@ type Tracker struct {
 	IsDocker    func(link string) bool
 	DockerSetUp func() bool
 	BGP         BGP
+	Refusals    *Refusals // nil: NoteRefusal does nothing
 
 	mu      sync.Mutex
 	read    time.Time

@@ -18,7 +18,7 @@ import (
 type Boundary struct {
 	controller.Env
 	Clients func(*state.View) *access.Clients
-	// Refused returns the nearby clients whose packets the kernel has dropped.
+	// Refused returns the nearby clients that the kernel or a server has refused.
 	Refused func() ([]netip.Addr, error)
 
 	refusals refusals

@@ -27,7 +27,7 @@ type refusals struct {
 // refusedLifetime is how long a reading counts.
 const refusedLifetime = time.Minute
 
-// ReadRefusals asks the kernel which clients it has refused, for the next Status.
+// ReadRefusals asks which clients were refused, for the next Status.
 func (c *Boundary) ReadRefusals() {
 	clients, err := c.Refused()
 	if err != nil { // as without our table, which the balancer reports
@@ -40,8 +40,8 @@ func (c *Boundary) ReadRefusals() {
 	c.refusals.readAt = time.Now()
 }
 
-// Status names the clients of this node's own links whose packets to workloads or VIPs were dropped. One that a rule
-// admits or denies by now is left out.
+// Status names the clients of this node's own links that were refused. One that a rule admits or denies
+// by now is left out.
 func (c *Boundary) Status(v *state.View) (r health.Report) {
 	c.refusals.mu.Lock()
 	refused := c.refusals.clients
@@ -61,7 +61,11 @@ func (c *Boundary) Status(v *state.View) (r health.Report) {
 		if clients.Kind(a) == access.Container {
 			fix = fmt.Sprintf("connect it to a network of the cluster, or run `nodectl trust add %s --on %s`", a, c.Config.Node.Name)
 		}
-		r.Add(clientRefused, a.String(), fmt.Sprintf("%s was refused routed access to workloads or VIPs: %s", a, verdict.Reason), fix)
+		what := "routed access to workloads or VIPs"
+		if !clients.Allows(a, access.Recursion) {
+			what = "DNS, a private route, or " + what
+		}
+		r.Add(clientRefused, a.String(), fmt.Sprintf("%s was refused %s: %s", a, what, verdict.Reason), fix)
 	}
 	return r
 }

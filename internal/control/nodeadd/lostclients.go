@@ -26,12 +26,13 @@ const (
 	mostClients = 50
 )
 
-// listLostClients prints and notes the clients that the upgrade would refuse. A check that fails is only reported.
+// listLostClients prints and notes the clients that the upgrade would refuse.
 func (u *upgrade) listLostClients(t *target) error {
 	if release.IsAfterBaseline(t.row.Before) {
 		return nil
 	}
 	if err := u.readLostClients(t); err != nil {
+		t.row.ClientsUnknown = err.Error()
 		t.report("warning: cannot list the clients that would lose access: " + err.Error())
 		return nil
 	}
@@ -66,10 +67,11 @@ func (u *upgrade) readLostClients(t *target) error {
 	return json.Unmarshal([]byte(out), &t.row.LostClients)
 }
 
-// confirmLostClients asks if any host has such clients.
+// confirmLostClients asks if any host may have such clients.
 func (u *upgrade) confirmLostClients() error {
-	if !slices.ContainsFunc(u.targets, func(t *target) bool { return len(t.row.LostClients) > 0 }) || u.MayRefuse() {
+	mayLose := func(t *target) bool { return len(t.row.LostClients) > 0 || t.row.ClientsUnknown != "" }
+	if !slices.ContainsFunc(u.targets, mayLose) || u.MayRefuse() {
 		return nil
 	}
-	return errors.New("the clients above would lose access, and that was not confirmed: run their commands, or add --yes")
+	return errors.New("clients may lose access, and that was not confirmed: run the commands above, or add --yes")
 }

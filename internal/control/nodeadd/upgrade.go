@@ -49,6 +49,8 @@ type UpgradeResult struct {
 	Error    string   `json:"error,omitempty"`
 
 	LostClients []release.LostClient `json:"lostClients,omitempty"`
+	// ClientsUnknown says why LostClients could not be listed.
+	ClientsUnknown string `json:"clientsUnknown,omitempty"`
 
 	// Only PreviewUpgrade sets these.
 	Offered string   `json:"versionOffered,omitempty"` // by the source

@@ -1,10 +1,12 @@
 package policy
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"nodenet/internal/access"
@@ -109,6 +111,14 @@ func TestClosedByDefault(t *testing.T) {
 		s.Eventually("the table holds "+when, soon, func() error { return p.compare(visitors, cells, byKind) })
 	}
 
+	s.Eventually("status names a client that has only asked DNS", soon, func() error {
+		ask := resolve("udp", "example.com.")
+		_ = s.Existing("provider").Do(func() error { return ask(netip.MustParseAddrPort("10.19.0.1:53")) })
+		if out, _ := s.Try("node1", "nodectl status"); !strings.Contains(out, "nodectl trust add 10.19.0.50") {
+			return errors.New(out)
+		}
+		return nil
+	})
 	holds("by default", p.allCells)
 	s.Until("node1", "nodectl status", `192\.168\.2\.50 was refused`, `nodectl trust add 192\.168\.2\.50`)
 	s.Reject(s.Run("node1", "nodectl status"), `198\.51\.100\.50`, `192\.168\.4\.50`)
