@@ -14,6 +14,9 @@ type Transit struct {
 	Apart  []Crossing
 	Denied [len(nft.Versions)][]Crossing
 	LANs   []netip.Prefix
+	// Barred are sources for which the pairs in Between are like Denied.
+	Barred  []netip.Prefix
+	Between []Crossing
 
 	// Closed is set for an IP version that the host forwards only for nodenet. Then only Needed passes.
 	Closed [len(nft.Versions)]Closure
@@ -32,6 +35,8 @@ const TransitChain = "transit"
 
 func (t *Transit) sets() []nft.Set {
 	sets := append(addresses("lanranges", t.LANs), Crossings("apart", t.Apart), Crossings("needed", t.Needed))
+	sets = append(sets, addresses("barred", t.Barred)...)
+	sets = append(sets, Crossings("between", t.Between))
 	for _, v := range nft.Versions {
 		var either, both []string
 		if t.Closed[v].Mutual {
@@ -73,6 +78,8 @@ func (*Transit) chains() []nft.Chain {
 		closed, idle := v.Name("closedlinks"), v.Name("idlelinks")
 		transit = append(transit,
 			nft.Rule{nft.In(v.Name("lanranges"), v.Daddr()), nft.In(v.Name("notransit"), nft.Iif, nft.Oif), isolate},
+			nft.Rule{nft.In(v.Name("barred"), v.Saddr()), nft.In(v.Name("lanranges"), v.Daddr()),
+				nft.In("between", nft.Iif, nft.Oif), isolate},
 			nft.Rule{nft.In(closed, nft.Iif), version, check},
 			nft.Rule{nft.In(closed, nft.Oif), version, check},
 			nft.Rule{nft.In(idle, nft.Iif), nft.In(idle, nft.Oif), version, check})

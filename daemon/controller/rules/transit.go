@@ -15,6 +15,7 @@ import (
 // transit says what the host forwards between its other interfaces.
 func transit(v *state.View, h *Host, nics []nic) filter.Transit {
 	t := filter.Transit{LANs: slices.Clone(access.Private)}
+	t.Barred = h.Clients.OfKind(access.Denied).Prefixes()
 	links := namesOf(nics)
 	for _, s := range h.Clients.Subnets {
 		t.LANs = append(t.LANs, s.Prefix)
@@ -60,6 +61,7 @@ func addCrossing(t *filter.Transit, h *Host, in, out nic) {
 		t.Apart = append(t.Apart, crossing)
 		return
 	}
+	t.Between = append(t.Between, crossing)
 	kind := access.LAN
 	if slices.Contains(h.Clients.Denied, in.name) {
 		kind = access.Denied

@@ -97,15 +97,18 @@ func request(host string) func(netip.AddrPort) error {
 	}
 }
 
-// serverCells are those of DNS and the ingress at an address of a node.
-func serverCells(node netip.Addr) (cells []cell) {
+func dnsCells(at netip.AddrPort) (cells []cell) {
 	for _, network := range []string{"udp", "tcp"} {
-		at := netip.AddrPortFrom(node, 53)
 		cells = append(cells, cell{access.ClusterNames, network + " cluster name", at, resolve(network, "web.default.svc.cluster.local.")},
 			cell{access.Recursion, network + " outside name", at, resolve(network, "example.com.")})
 	}
+	return cells
+}
+
+// serverCells are those of the ingress, and of the DNS block that listens on all addresses of a node.
+func serverCells(node netip.Addr) []cell {
 	web := netip.AddrPortFrom(node, 80)
-	return append(cells, cell{access.PrivateRoutes, "private route", web, request(privateHost)},
+	return append(dnsCells(netip.AddrPortFrom(node, 5300)), cell{access.PrivateRoutes, "private route", web, request(privateHost)},
 		cell{access.Published, "public route", web, request(publicHost)})
 }
 
@@ -124,7 +127,8 @@ func (p *prober) kernelCells(v visitor) (cells []cell) {
 
 func (p *prober) allCells(v visitor) []cell {
 	node := v.addrs("1")
-	return slices.Concat(p.kernelCells(v), serverCells(node[0]), serverCells(node[1]))
+	return slices.Concat(p.kernelCells(v), dnsCells(netip.MustParseAddrPort("192.168.1.11:53")),
+		serverCells(node[0]), serverCells(node[1]))
 }
 
 // innerPacket has the headers of 64 bytes from 10.244.2.5 to UDP port 9999 of 10.244.1.5.

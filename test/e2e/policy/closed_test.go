@@ -22,6 +22,17 @@ network vault 10.245.0.0/16 fd00:10:245::/112 {
     internal
 }
 services 10.96.0.0/12 fd00:10:96::/108
+. {
+    cluster cluster.local
+    forward . /etc/resolv.conf
+    cache
+}
+.:5300 {
+    bind ::
+    cluster cluster.local
+    forward . /etc/resolv.conf
+    cache
+}
 `
 
 // visitor is a machine on a link of its own, with node1 as its router. Its addresses end in 50, and node1's in 1.
@@ -113,7 +124,7 @@ func TestClosedByDefault(t *testing.T) {
 
 	s.Eventually("status names a client that has only asked DNS", soon, func() error {
 		ask := resolve("udp", "example.com.")
-		_ = s.Existing("provider").Do(func() error { return ask(netip.MustParseAddrPort("10.19.0.1:53")) })
+		_ = s.Existing("provider").Do(func() error { return ask(netip.MustParseAddrPort("192.168.1.11:53")) })
 		if out, _ := s.Try("node1", "nodectl status"); !strings.Contains(out, "nodectl trust add 10.19.0.50") {
 			return errors.New(out)
 		}
@@ -140,7 +151,8 @@ func TestMasqueradedContainer(t *testing.T) {
 	s.Shell("node1", becomeRouter+"; ip address add fd01::11/64 dev eth0 nodad")
 	s.Run("node2", "ip address add fd01::12/64 dev eth0 nodad")
 	atNode2 := func(visitor) []cell {
-		return slices.Concat(serverCells(netip.MustParseAddr("192.168.1.12")), serverCells(netip.MustParseAddr("fd01::12")))
+		return slices.Concat(dnsCells(netip.MustParseAddrPort("192.168.1.12:53")),
+			serverCells(netip.MustParseAddr("192.168.1.12")), serverCells(netip.MustParseAddr("fd01::12")))
 	}
 	holds := func(v visitor) {
 		s.Eventually(fmt.Sprint(v.link, " is of kind ", v.kind), soon, func() error {
