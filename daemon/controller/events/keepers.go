@@ -63,8 +63,10 @@ func (h *History) exchange(ctx context.Context, cursors *map[state.NodeID]int64,
 	maps.DeleteFunc(*cursors, func(id state.NodeID, _ int64) bool { return !slices.Contains(ids, id) })
 	h.keepers.mu.Unlock()
 	var reached atomic.Bool
-	h.Each(ctx, ids, func(ctx context.Context, id state.NodeID) {
-		for more := id != h.Self; more; {
+	reached.Store(slices.Contains(ids, h.Self))
+	others := slices.DeleteFunc(slices.Clone(ids), func(id state.NodeID) bool { return id == h.Self })
+	h.Each(ctx, others, func(ctx context.Context, id state.NodeID) {
+		for more := true; more; {
 			h.keepers.mu.Lock()
 			from := (*cursors)[id]
 			h.keepers.mu.Unlock()
