@@ -164,6 +164,8 @@ func policyTestText(w io.Writer, t *api.PolicyTest, lookups bool) {
 		verdict := "allowed"
 		if !r.Allowed {
 			verdict = "denied"
+		} else if slices.ContainsFunc(r.Kernel, func(k api.PolicyKernel) bool { return k.Untrusted }) {
+			verdict = "allowed, only as published"
 		}
 		fmt.Fprintf(w, "%s → %s/%s  %s\n", endText(r.Egress, r.From), portText(r.Ingress, r.To), t.Protocol, verdict)
 		if r.Networks != "" {
@@ -173,7 +175,9 @@ func policyTestText(w io.Writer, t *api.PolicyTest, lookups bool) {
 		fmt.Fprintf(w, "  ingress   %s\n", sideText(r.Ingress))
 		for _, k := range r.Kernel {
 			fmt.Fprintf(w, "  kernel    %s\n", kernelText(k))
-			if k.Untrusted {
+			if k.Untrusted && r.Ingress.Node == "" && r.Trust != "" {
+				row(w, "  trust     denied: "+r.Trust)
+			} else if k.Untrusted {
 				row(w, "  trust     "+k.Node+" does not trust the client: "+cmp.Or(k.Reason, "no rule trusts it")+
 					". Only published ports, node ports and external addresses work")
 			}

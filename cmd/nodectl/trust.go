@@ -43,8 +43,9 @@ Docker's own networks have no implicit trust.`,
 			post[api.Trust](api.PathTrustMode, api.TrustMode{}), trustTable),
 		verb(c, writer(&cobra.Command{Use: "open", Short: "Open workloads and routes with local-use names to all clients",
 			Long: `Let every client with a route reach workloads and service addresses. Public subnets of
-a node get its DNS, and routes with local-use names become public. Denied prefixes and
-routes with 'private' stay closed. To admit one network, use 'nodectl trust add'.`}),
+a node get its DNS, and routes with local-use names become public. Nodes forward between
+their LANs, also from a public one. Denied prefixes and routes with 'private' stay closed.
+To admit one network, use 'nodectl trust add'.`}),
 			post[api.Trust](api.PathTrustMode, api.TrustMode{Open: true}), trustTable))
 }
 

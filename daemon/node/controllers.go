@@ -272,6 +272,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Health:    n.verdict,
 		WebRoutes: n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query, Resolver: n.resolver,
 		TraceDNS: n.names.Trace,
+		Clients:  n.clientsNow,
+		Zones:    n.dns.Zones,
 		Refused:  refusedByPeer, Objects: n.applier,
 	})
 	n.doctor = doctor.New(doctor.Options{

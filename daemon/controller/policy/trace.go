@@ -107,7 +107,9 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 			}
 			k.Differs = k.Allowed != allowed
 		}
-		if k.Untrusted && string(id) == r.Ingress.Node && !isPublished(c.Store.Snapshot(), dst, proto) {
+		byHost := k.Untrusted && r.Ingress.Node == "" && !k.Allowed // the target is no workload
+		k.Differs = k.Differs && !byHost
+		if byHost || k.Untrusted && string(id) == r.Ingress.Node && !isPublished(c.Store.Snapshot(), dst, proto) {
 			r.Allowed = false
 			r.Trust = cmp.Or(k.Reason, "no rule trusts it") // a node of the baseline gives no reason
 		}

@@ -21,7 +21,11 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 	}
 	p := nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: proto, Sport: 40000, Dport: dst.Port()}
 	view := c.Store.Snapshot().View()
-	k.Untrusted, k.Reason = refusal(view, c.Clients(view), src, dst.Addr())
+	clients := c.Clients(view)
+	if chain, reason := hostRefusal(view, clients, rs, p); reason != "" {
+		return api.PolicyKernel{Chain: chain, Untrusted: true, Reason: reason}, nil
+	}
+	k.Untrusted, k.Reason = refusal(view, clients, src, dst.Addr())
 	// Policies also judge untrusted clients, which come by a published port.
 	inet := rs.Table("inet")
 	inet.Chains = slices.DeleteFunc(inet.Chains, func(c nft.Chain) bool { return c.Name == filter.Chain })
@@ -36,6 +40,33 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 		}
 	}
 	return k, nil
+}
+
+// hostRefusal returns the chain that drops an outside client's packet to an address of no network, and why.
+func hostRefusal(v *state.View, clients *access.Clients, rs nft.Ruleset, p nft.Packet) (chain, reason string) {
+	inNetwork := slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool { return n.Has(p.Dst) })
+	if inNetwork || v.WorkloadAt(p.Src) != nil || clients.Kind(p.Src) >= access.Device {
+		return "", ""
+	}
+	verdict := nft.Trace(rs, p)
+	if verdict.Action == "accept" || len(verdict.Path) == 0 {
+		return "", ""
+	}
+	var target access.Target
+	switch chain = verdict.Path[len(verdict.Path)-1]; {
+	case chain == filter.UntrustedChain:
+		target = access.LANAddresses
+	case chain == "internals":
+		target = access.Internal
+	case chain != "isolated":
+		return "", ""
+	default:
+		target = access.Transit
+	}
+	if judged := clients.Judge(p.Src, target); !judged.Allowed {
+		return chain, judged.Reason
+	}
+	return chain, "the host does not join these networks"
 }
 
 // refusal reports whether the boundary drops a client's packets to a workload's own address, and why.

@@ -16,6 +16,7 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/diag/describe"
 	"nodenet/daemon/diag/findings"
+	"nodenet/internal/access"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -51,6 +52,9 @@ type Options struct {
 	TraceDNS func(context.Context, api.DNSQuery) (*api.DNSTrace, error)
 	// Resolver returns the DNS settings that workloads of a namespace get.
 	Resolver func(namespace string) api.DNSConfig
+	// Clients are those of this node, and Zones is dns.Server.Zones.
+	Clients func(*state.View) *access.Clients
+	Zones   func(client netip.Addr, socket netip.AddrPort) (zones []string, listens bool)
 	// Refused reports whether a call reached the other node, and failed there.
 	Refused func(error) bool
 }

@@ -35,6 +35,9 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination
 			d.front.Addr()))
 		return d, nil
 	}
+	if in.client.outside.IsValid() {
+		in.checkEntrance(ctx, d)
+	}
 	target, tried := in.try(ctx, d)
 	if tried.err != nil && (d.service != nil || in.v.WorkloadAt(tried.To.Addr()) != nil) {
 		in.add(detour(in.v, in.client.endpoint, tried.To.Addr())...)
@@ -193,7 +196,8 @@ func (in *inquiry) checkWay(ctx context.Context, d destination, target netip.Add
 	if err := in.checkPolicy(ctx, d, src, target); err != nil {
 		return nil, err
 	}
-	if d.service != nil && (d.entry == nil || d.entry.Self) {
+	isConfined := in.client.outside.IsValid() && in.isInternalAddr(a) // no trust would help
+	if d.service != nil && (d.entry == nil || d.entry.Self) && !isConfined {
 		known := map[netip.Addr]string{}
 		for _, b := range d.service.Backends {
 			known[b.Addr], known[b.On(network)] = "", ""
@@ -257,13 +261,21 @@ func (in *inquiry) checkPolicy(ctx context.Context, d destination, src netip.Add
 			s.Endpoint, some(s.Isolated))
 	}
 	untrusted := slices.IndexFunc(r.Kernel, func(k api.PolicyKernel) bool { return k.Untrusted })
+	const secondNetwork = " to a network that is not internal, too"
 	switch {
+	case r.Networks != "" && in.client.outside.IsValid() && in.isInternalAddr(to.Addr()):
+		in.add(fail("network", "attach the workload"+secondNetwork, "%s", r.Networks))
+	case r.Networks != "" && in.isInternalAddr(src) && in.v.WorkloadAt(to.Addr()) == nil:
+		in.add(fail("network", "attach the client"+secondNetwork, "%s", r.Networks))
+	case r.Trust != "" && r.Ingress.Node == "":
+		in.add(fail(stepTrust, "enable forwarding in /etc/sysctl.d, or make the LANs networks that are peers",
+			"%s forwards nothing from %s to %s: %s", in.v.NodeName(in.Self), r.From, to.Addr(), r.Trust))
 	case r.Networks != "" && d.entry == nil && !in.client.outside.IsValid():
 		in.add(fail("network", "put both into one network, or make their networks peers", "%s", r.Networks))
 	case r.Networks != "" && d.entry == nil && d.service == nil:
 		in.add(fail("network", "publish a port of the workload", "%s", r.Networks))
 	case d.entry == nil && d.service == nil && untrusted >= 0:
-		in.add(fail("trust", "publish a port, or run `nodectl trust add "+r.From.String()+"`",
+		in.add(fail(stepTrust, "publish a port, or run `nodectl trust add "+r.From.String()+"`",
 			"%s is not a trusted client of the workload's node: %s", r.From, cmp.Or(r.Kernel[untrusted].Reason, "no rule trusts it")))
 	case !r.Egress.Allowed:
 		in.add(denies(r.Egress, "egress", cmp.Or(r.Ingress.Endpoint, to.Addr().String())))

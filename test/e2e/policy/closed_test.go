@@ -144,6 +144,37 @@ func TestClosedByDefault(t *testing.T) {
 	holds("after a start without rules", p.allCells)
 }
 
+// TestRefusalsAreExplained: explain and policy test name the refusals of TestClosedByDefault.
+func TestRefusalsAreExplained(t *testing.T) {
+	s := closedLab(t).s
+	s.Shell("node1", "nodectl publish add 192.168.2.1:8081 10.244.1.5:80; nodectl publish add 8082 10.245.1.5:80")
+	s.Until(scenario.Machine, "ip netns exec office curl -sf -m 2 http://192.168.2.1:8081/")
+	s.Run("node1", "nodectl ingress add 192.168.1.11 web --private --allow-http")
+	for question, cause := range map[string]string{
+		"http://192.168.1.11/ --from 198.51.100.50": "broken at trust: .* no private routes",
+		"192.168.1.11:53/udp --from 192.168.4.50":   "broken at trust: .* no DNS",
+		"192.168.2.1:8081 --from 198.51.100.50":     "broken at trust: .* does not reach",
+		"192.168.56.50:80 --from 192.168.2.50":      "broken at trust: .* forwards nothing",
+		"192.168.1.11:8082 --from 192.168.2.50":     "broken at network: network vault is internal",
+		"10.96.0.31:80 --from 192.168.2.50":         "broken at network: network vault is internal",
+		"203.0.113.10:80 --from db1":                "attach the client",
+	} {
+		out := s.Fail("node1", "nodectl explain "+question)
+		s.Want(out, cause)
+		s.Reject(out, "the policies allow it", "make their networks peers")
+	}
+	for _, question := range []string{"http://192.168.1.11/", "192.168.1.11:53/udp", "192.168.2.1:8081"} {
+		s.Want(s.Run("node1", "nodectl explain --from 192.168.2.50 "+question), "nothing is broken")
+	}
+	for _, question := range []string{"192.168.2.50 --to 192.168.56.50:80", "198.51.100.50 --to 192.168.2.1:8081",
+		"192.168.2.50 --to 192.168.1.11:8082"} {
+		out := s.Fail("node1", "nodectl policy test --from "+question)
+		s.Want(out, "tcp  denied", "trust +denied")
+		s.Reject(out, "DIFFERS")
+	}
+	s.Want(s.Run("node1", "nodectl policy test --from 192.168.2.50 --to web1:80"), "allowed, only as published")
+}
+
 // TestMasqueradedContainer: another node tells a container from the host whose address it has.
 func TestMasqueradedContainer(t *testing.T) {
 	p := closedLab(t)
