@@ -88,7 +88,7 @@ func (h *filteringHost) wantPath(from, to string, open bool) {
 		want = to + " " + filteredLinks[from] + "2"
 	}
 	if got := h.behind[from].call("tcp", filteredLinks[to]+"2:80", want); strings.HasPrefix(got, to+" ") != open {
-		h.t.Errorf("from %s to %s: %s, want open: %t\n%s", from, to, got, open, h.tool("iptables-nft", "-S"))
+		h.t.Errorf("from %s to %s: %s, want open: %t\n%s", from, to, got, open, h.nft("", "list", "ruleset"))
 	}
 }
 

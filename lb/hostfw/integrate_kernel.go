@@ -107,7 +107,9 @@ func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
 		r.translated = false
 		conntrack = append(conntrack, matchStates(xtDNAT))
 	}
-	if r.replies {
+	if r.replies && f == nftables.TableFamilyINet {
+		conntrack = nft.Compile(f, nft.Rule{nft.MatchReply{}})
+	} else if r.replies {
 		conntrack = append(conntrack, matchReplies())
 	}
 	return slices.Concat(nft.Compile(f, r.match()), conntrack, nft.Compile(f, nft.Rule{nft.Count{}, nft.Accept}))

@@ -77,7 +77,8 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 			next.field, r.marks = metaFields[e.Key], r.marks || e.SourceRegister && e.Key == expr.MetaKeyMARK
 		case *expr.Ct:
 			r.copies = r.copies || e.Key == expr.CtKeyMARK && e.SourceRegister
-			next.field = map[expr.CtKey]field{expr.CtKeySTATE: ctState, expr.CtKeySTATUS: ctStatus}[e.Key]
+			next.field = map[expr.CtKey]field{expr.CtKeySTATE: ctState, expr.CtKeySTATUS: ctStatus,
+				expr.CtKeyDIRECTION: ctReply}[e.Key]
 		case *expr.Payload:
 			next.field = payloadField(e)
 		case *expr.Bitwise:
