@@ -156,6 +156,11 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 		// The block may have been assigned a moment ago, and ICMP errors quote decrypted packets.
 		opened = []nft.Rule{{nft.MatchState{States: nft.Related}, nft.Return}, {nft.MatchDNAT{}, nft.Return}}
 		opened = append(opened, besideCluster(nft.Version.Daddr, nft.Version.Saddr)...)
+		// The route to an alias may come later than the rules and the ingress that use it.
+		for _, aliases := range []netip.Prefix{state.AliasRange, state.AliasRange6} {
+			to := nft.MatchAddr{F: nft.VersionOf(aliases.Addr()).Daddr(), Prefix: aliases}
+			out = append(out, denied(to, nft.NotIn("gate_links", nft.Oif)))
+		}
 		out = append(out, more...)
 	}
 	return []nft.Chain{

@@ -20,6 +20,9 @@ import (
 	"nodenet/spec"
 )
 
+// firstWithTrust is the first release with `nodectl trust`.
+const firstWithTrust = "0.2.0"
+
 // Find returns the clients of this host, sorted. isDocker recognizes Docker's own bridges.
 func Find(ctx context.Context, cfg *config.Config, isDocker func(link string) bool) ([]release.LostClient, error) {
 	h, err := observe(ctx, cfg, isDocker)
@@ -50,6 +53,10 @@ func observe(ctx context.Context, cfg *config.Config, isDocker func(string) bool
 		return nil, fmt.Errorf("ask the daemon: %w", err)
 	}
 	trust, errTrust := api.Get[api.Trust](ctx, daemon, api.PathTrust)
+	if release.IsOlder(status.Version, firstWithTrust) {
+		trust = api.Trust{TrustMode: api.TrustMode{Open: true}}
+		errTrust = nil
+	}
 	networks, errNetworks := api.Get[[]spec.Network](ctx, daemon, api.PathNetworks)
 	endpoints, errEndpoints := api.Get[[]api.Endpoint](ctx, daemon, api.PathEndpoints)
 	router4, router6, errRouter := overlay.RouterOf(cfg.Node.StateDir)
@@ -90,8 +97,9 @@ func viewOf(status *api.Status, trust *api.Trust, networks []spec.Network) *stat
 	for _, r := range trust.Rules {
 		v.Trust.Rules = append(v.Trust.Rules, state.TrustRule(r))
 	}
-	// The baseline has this warning while nobody has chosen a mode.
-	v.Trust.Chosen = !slices.ContainsFunc(status.Problems, func(p api.Problem) bool { return p.Code == "cluster-open" })
+	// The baseline has this warning while nobody has chosen a mode. Of earlier releases that is not known.
+	v.Trust.Chosen = !release.IsOutdated(status.Version) &&
+		!slices.ContainsFunc(status.Problems, func(p api.Problem) bool { return p.Code == "cluster-open" })
 	v.Trust.Closed = !trust.Open || !v.Trust.Chosen
 	if status.Encryption != "" {
 		v.Encryption = state.Encryption{Phase: state.PhaseOn, Range: state.DefaultTunnelRange}

@@ -120,7 +120,7 @@ func derive(v *state.View, h Host) *Clients {
 
 	var p painter
 	p.paint(Outsider, everyone...)
-	c.paintSubnets(&p, v, rules)
+	c.paintSubnets(&p, v, rules, h.Addrs)
 	for _, r := range rules {
 		if r.Deny {
 			p.paint(Denied, r.Prefix)

@@ -100,12 +100,15 @@ func (c *Clients) kindOf(s api.Subnet, l link) (Client, string) {
 }
 
 // paintSubnets paints the node's subnets and the LAN networks, and notes the verdict on each subnet.
-func (c *Clients) paintSubnets(p *painter, v *state.View, rules ruleList) {
+func (c *Clients) paintSubnets(p *painter, v *state.View, rules ruleList, addrs []Address) {
 	links := linksOf(c.Subnets, rules)
 	var byKind [numClients][]netip.Prefix
 	for i := range c.Subnets {
 		s := &c.Subnets[i]
 		kind, why := c.kindOf(*s, links[s.Interface])
+		if kind == Neighbor && isPresumed(s.Prefix, addrs) {
+			kind = Outsider
+		}
 		if rule := rules.covering(s.Prefix); rule != nil {
 			kind = Trusted
 			why = "rule " + rule.Key()
@@ -130,6 +133,13 @@ func (c *Clients) paintSubnets(p *painter, v *state.View, rules ruleList) {
 	for _, kind := range []Client{Neighbor, LAN, Container, Workload, Denied} {
 		p.paint(kind, byKind[kind]...)
 	}
+}
+
+// isPresumed reports whether the host has only single addresses in an IPv6 subnet. Others there may be anyone's.
+func isPresumed(subnet netip.Prefix, addrs []Address) bool {
+	within := func(a Address) bool { return subnet.Contains(a.Prefix.Addr()) }
+	spans := func(a Address) bool { return within(a) && !a.Prefix.IsSingleIP() }
+	return subnet.Addr().Is6() && slices.ContainsFunc(addrs, within) && !slices.ContainsFunc(addrs, spans)
 }
 
 func isPrivate(p netip.Prefix) bool { return p.Addr().IsPrivate() && spec.Last(p).IsPrivate() }

@@ -42,7 +42,7 @@ func TestSystemUpgradeEncryptsPublicPath(t *testing.T) {
 	c.Want(c.Fail("node1", "nodectl encryption on"), "the trial failed")
 	c.stop("node1")
 	c.start("node1")
-	c.untilStatus("node1", "nodectl", "2 alive", "^unencrypted +FAIL.*encryption is not on", "iifname nw-cluster accept")
+	c.untilStatus("node1", "nodectl", "2 alive", "^unencrypted +FAIL", "encryption is not on", "iifname nw-cluster accept")
 	c.Want(c.Run("client", request), "^web saw")
 	c.Reject(routes.Output(), `^(Deleted|unreachable) 10\.244\.`)
 
