@@ -257,7 +257,7 @@ func (c *Attachments) Detach(ctx context.Context, r api.DetachRequest) error {
 	defer c.attaching.end(spec.AttachmentID(id))
 	// Only now: an attach may have been under way.
 	_, eps := c.find(api.DetachRequest{ID: id})
-	if r.Ended && slices.ContainsFunc(eps, c.remains) {
+	if r.Ended && slices.ContainsFunc(eps, func(e *state.Endpoint) bool { return c.remains(ctx, e) }) {
 		return api.Errorf(api.CodeExists, "%s is still there: its network namespace exists", id)
 	}
 	if len(eps) == 0 {

@@ -40,12 +40,20 @@ func (c *Attachments) ended(e *state.Endpoint) bool {
 	case e.HostIf != "":
 		return !c.Links.Exists(e.HostIf)
 	}
+	return isAbandoned(e)
+}
+
+// isAbandoned reports whether neither its path nor a process holds the namespace of an attachment.
+func isAbandoned(e *state.Endpoint) bool {
 	return e.NetnsID != "" && api.NetnsID(e.Netns) != e.NetnsID && !hasProcess(e.NetnsID)
 }
 
 // remains reports whether there is still something of an attachment of this node. Unlike
 // ended, it is certain of a path that leads nowhere.
-func (c *Attachments) remains(e *state.Endpoint) bool {
+func (c *Attachments) remains(ctx context.Context, e *state.Endpoint) bool {
+	if isAbandoned(e) && c.unplugged(ctx, e) {
+		return false
+	}
 	return !c.ended(e) && (e.HostIf != "" || e.NetnsID != "" || api.NetnsID(e.Netns) != "")
 }
 
