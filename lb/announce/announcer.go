@@ -30,7 +30,7 @@ const (
 	probeUnknown = 3 * time.Second        // the same while the state of a preferred node is unknown
 	watchEvery   = time.Second            // probes while another node has the address
 	watchReturn  = 300 * time.Millisecond // the same while this node is returning
-	returnTime   = 20 * time.Second       // after its link came up, for which a node distrusts its view
+	returnTime   = 20 * time.Second       // after its link or its peers came back, for which a node distrusts its view
 	watchHost    = 10 * time.Second       // the same while a host outside the cluster has it
 	checkEvery   = 5 * time.Second        // probes while a preferred node is dead: the LAN may heal before gossip
 	checkGap     = time.Second            // between those probes for different addresses
@@ -81,6 +81,7 @@ type announcer struct {
 	purpose purpose   // of that announcement
 	newMAC  bool      // it changes the entries of neighbours
 	taken   time.Time // zero: the address was inherited
+	rejoin  time.Time // when less preferred nodes last came back
 	clear   clearance // see verify.go
 	probeAt time.Time
 	freeAt  time.Time // when the address is free unless a host answers before
@@ -222,10 +223,10 @@ func (a *announcer) watchNode(now time.Time) time.Duration {
 	return watchEvery
 }
 
-// returning reports whether this node was off the LAN until lately. Its view may be stale, and the others may know
-// that its link flaps, so it leaves the address to its holder until that one releases it.
+// returning reports whether this node was off the LAN, or cut off from its peers, until lately. Its view may be stale,
+// and the others may know that its link flaps, so it leaves the address to its holder until that one releases it.
 func (a *announcer) returning(now time.Time) bool {
-	return a.port != nil && now.Sub(a.s.upAt[a.port.link.Index]) < returnTime
+	return a.port != nil && now.Sub(later(a.s.upAt[a.port.link.Index], a.rejoin)) < returnTime
 }
 
 // repeat begins the burst of announcements again.

@@ -80,6 +80,7 @@ func (a *announcer) noteReturns(was *placement.FloatingIP, now time.Time) {
 	case slices.ContainsFunc(a.plan.Order[own+1:], returned):
 		// This node may have been away itself, so its last probe may have reached nobody.
 		a.clear = clearance{retry: a.clear.retry}
+		a.rejoin = now
 	case a.plan.Role != state.RoleIngress:
 		// A preferred node would respond to a probe, and has to learn of the takeover. The ingress has terms for that.
 		a.clear.next = true

@@ -92,6 +92,39 @@ func TestOnlyTheHolderAnnounces(t *testing.T) {
 	}
 }
 
+// After a partition, node3 learns of node2's return later than node2 of node3's. So node2 finds its address taken, just
+// before node3 releases it.
+func TestViewsHealApart(t *testing.T) {
+	for _, lag := range []time.Duration{time.Millisecond, 400 * time.Millisecond, 2 * time.Second, 12 * time.Second} {
+		t.Run(lag.String(), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				l := newLAN(t)
+				s := svc("web", addrN(202))
+				hosts := cluster(l, 3, s)
+				defer stop(hosts)
+				l.cut(macN(2))
+				hosts[1].sees(viewOf(2, dead(nodes(3), 1, 3), s))
+				hosts[2].sees(viewOf(3, dead(nodes(3), 2), s))
+				time.Sleep(time.Minute)
+
+				l.cut()
+				hosts[1].sees(viewOf(2, nodes(3), s))
+				time.Sleep(lag)
+				wantWho(t, l, addrN(202), 3)
+
+				hosts[2].sees(viewOf(3, nodes(3), s))
+				time.Sleep(silence(watchReturn))
+				wantWho(t, l, addrN(202), 2)
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				if last := l.announcers[addrN(202)]; last != macN(2) {
+					t.Errorf("the last announcement is from %s", last)
+				}
+			})
+		})
+	}
+}
+
 // The kernel of a forgotten node still responds for a while. That makes it no host outside the cluster, whose
 // addresses are probed only rarely.
 func TestForgottenHolder(t *testing.T) {
