@@ -124,7 +124,9 @@ func exempt() []nft.Rule {
 func admitChains() []nft.Chain {
 	refuse := nft.GoTo(refusedChain)
 	admit := append(exempt(), nft.Rule{nft.In("edges", nft.Iif), nft.GoTo("admit_edge")})
-	var edge, refused []nft.Rule
+	// An invalid packet is from no client. It may be a router's ICMP error about a connection that has ended.
+	refused := []nft.Rule{{nft.MatchState{States: nft.Invalid}, nft.GoTo(UntrustedChain)}}
+	var edge []nft.Rule
 	for _, v := range nft.Versions {
 		from := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Saddr()) }
 		underlay, plain := nft.In("underlay", nft.Iif), nft.In(v.Name("plain"), v.Daddr())
