@@ -29,6 +29,9 @@ type TrustRule struct {
 // Trust has the cluster's mode and rules, and their result for the subnets of one node.
 type Trust struct {
 	TrustMode
+	// ClosesAfterUpgrade is set in a cluster from before 0.2.0 that is open only until its last node is upgraded.
+	ClosesAfterUpgrade bool `json:"closesAfterUpgrade,omitempty"`
+
 	Rules   []TrustRule `json:"rules"`
 	Node    string      `json:"node"`
 	Subnets []Subnet    `json:"subnets"`

@@ -98,7 +98,7 @@ func viewOf(status *api.Status, trust *api.Trust, networks []spec.Network) *stat
 		v.Trust.Rules = append(v.Trust.Rules, state.TrustRule(r))
 	}
 	// The baseline has this warning while nobody has chosen a mode. Of earlier releases that is not known.
-	v.Trust.Chosen = !release.IsOutdated(status.Version) &&
+	v.Trust.Chosen = !release.IsOutdated(status.Version) && !trust.ClosesAfterUpgrade &&
 		!slices.ContainsFunc(status.Problems, func(p api.Problem) bool { return p.Code == "cluster-open" })
 	v.Trust.Closed = !trust.Open || !v.Trust.Chosen
 	if status.Encryption != "" {

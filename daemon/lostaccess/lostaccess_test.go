@@ -53,3 +53,16 @@ func TestLoss(t *testing.T) {
 		}
 	}
 }
+
+// An upgraded node of a mixed cluster has no warning that would tell the former default from a choice.
+func TestOpenOnlyUntilTheUpgrade(t *testing.T) {
+	status := api.Status{Version: "0.5.0"}
+	trust := api.Trust{TrustMode: api.TrustMode{Open: true}}
+	if viewOf(&status, &trust, nil).Trust.Closed {
+		t.Error("a cluster that was opened by choice would be closed")
+	}
+	trust.ClosesAfterUpgrade = true
+	if !viewOf(&status, &trust, nil).Trust.Closed {
+		t.Error("a cluster without a choice would stay open")
+	}
+}

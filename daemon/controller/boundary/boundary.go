@@ -41,6 +41,7 @@ func (c *Boundary) Show(context.Context) (*api.Trust, error) {
 	v := c.Store.Snapshot().View()
 	out := &api.Trust{TrustMode: api.TrustMode{Open: !v.Trust.Closed}, Node: c.Config.Node.Name, Rules: []api.TrustRule{},
 		Subnets: append([]api.Subnet{}, c.Clients(v).Subnets...)}
+	out.ClosesAfterUpgrade = out.Open && !v.Trust.Chosen
 	for _, r := range v.Trust.Rules {
 		out.Rules = append(out.Rules, api.TrustRule(renamed(v, r)))
 	}

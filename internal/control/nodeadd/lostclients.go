@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 
+	"nodenet/api"
 	"nodenet/internal/base/release"
 	"nodenet/internal/control/overssh"
 )
@@ -26,9 +27,24 @@ const (
 	mostClients = 50
 )
 
+// narrowsDefaults reports whether a host has an earlier release's defaults. They apply to upgraded hosts too.
+func (u *upgrade) narrowsDefaults() bool {
+	return slices.ContainsFunc(u.targets, func(t *target) bool { return !t.hasFailed() && !release.IsAfterBaseline(t.row.Before) })
+}
+
+// announceEncryption tells what the upgrade does to a host's public paths.
+func (u *upgrade) announceEncryption(t *target) error {
+	isPublicPath := func(p api.Problem) bool { return p.Code == "unencrypted" && p.Fix != "" }
+	if u.narrowsDefaults() && t.latest != nil && slices.ContainsFunc(t.latest.Problems, isPublicPath) {
+		t.report("a path between the nodes is public, so encryption turns itself on after the last upgrade, unless you " +
+			"have turned it off: it needs the sync port for UDP too (7947 by default), and lowers the workloads' MTU")
+	}
+	return nil
+}
+
 // listLostClients prints and notes the clients that the upgrade would refuse.
 func (u *upgrade) listLostClients(t *target) error {
-	if release.IsAfterBaseline(t.row.Before) {
+	if !u.narrowsDefaults() {
 		return nil
 	}
 	if err := u.readLostClients(t); err != nil {
@@ -61,7 +77,7 @@ func (u *upgrade) readLostClients(t *target) error {
 		return errors.New("that needs --package or an apt repository; the installation prints them")
 	}
 	out, err := t.shell.Run(script)
-	if err != nil || out == "" { // the new program is installed already, or the package has the installed release
+	if err != nil || out == "" { // the package of an earlier release lists nothing
 		return err
 	}
 	return json.Unmarshal([]byte(out), &t.row.LostClients)

@@ -165,7 +165,7 @@ func eachInTurn(targets []*target, step func(*target) error) error {
 // checks are the steps that change nothing. All hosts must pass them before the first is upgraded.
 func (u *upgrade) checks() []func(*target) error {
 	return []func(*target) error{u.inspect, u.checkCluster, u.checkOutdatedPeers, u.checkSource, u.observe,
-		u.listLostClients}
+		u.announceEncryption, u.listLostClients}
 }
 
 // checkCluster refuses nodes of several clusters: one would not show what an upgrade does to the other.

@@ -121,12 +121,13 @@ func (u upgrader) installManually() {
 	}
 	get := func() error { return u.lan.Client("curl", "--noproxy", "*", "-sf", "-m", "2", "http://"+web+"/").Run() }
 	u.Eventually("an upgraded node of a mixed cluster admits its LAN", servers.Soon, get)
+	const listed = `192\.168\.1\.1 would lose routed access.*: nodectl trust add 192\.168\.1\.1$`
+	u.exits(1, newPackage+all+" </dev/null", "server1: "+listed, "add --yes", "no host was upgraded")
 	if out, err := u.lan.Client("ip", "route", "replace", web, "via", u.third.Addr).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	u.Eventually("the last node admits its LAN", servers.Soon, get)
 
-	const listed = `192\.168\.1\.1 would lose routed access.*: nodectl trust add 192\.168\.1\.1$`
 	u.exits(1, newPackage+"ssh://server3 </dev/null", "server3: "+listed, "add --yes", "no host was upgraded")
 	established, err := u.lan.Dial(t.Context(), "tcp", web+":80")
 	if err != nil {
