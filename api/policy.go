@@ -29,7 +29,7 @@ type PolicyResult struct {
 	To       netip.AddrPort `json:"to"`
 	Allowed  bool           `json:"allowed"`            // by the records
 	Networks string         `json:"networks,omitempty"` // reason why the isolation of networks denies it
-	// Trust is the reason why it is denied to this client, if no published port or service leads to the target either.
+	// Trust is the reason why it is denied to this client. A target that is given by name counts as reached if it is published.
 	Trust   string         `json:"trust,omitempty"`
 	Egress  PolicySide     `json:"egress"`  // of the client
 	Ingress PolicySide     `json:"ingress"` // of the backend

@@ -130,8 +130,9 @@ func (c *cli) policyTestCmd() *cobra.Command {
 		Long: `Show whether a new connection is allowed, and by which policy or network isolation:
 first according to the cluster state, then according to the rules in the kernels
 of both nodes. END is an address, an endpoint or a service; the last two are given as
-NAME.NAMESPACE. For a service every backend is tested. No packet is sent. The exit
-status is 1 when a connection is denied or a kernel differs from the cluster state.`,
+NAME.NAMESPACE. For a service every backend is tested. A client without routed access
+is denied at an address, and at a name unless its port is published. No packet is sent.
+The exit status is 1 when a connection is denied or a kernel differs from the cluster state.`,
 		Example: "  nodectl policy test --from web.apps --to db.apps:3306",
 	})
 	cmd.Flags().StringVar(&from, "from", "", "client: an address, or an endpoint or service NAME.NAMESPACE")

@@ -31,10 +31,7 @@ func (h *host) loss(c conntrack.Connection) release.LostClient {
 	if e, known := h.workloads[client]; known && e.Kind != state.EndpointDHCP || h.clients.Kind(client) >= access.Device {
 		return release.LostClient{}
 	}
-	lost := release.LostClient{Client: client, Fix: "nodectl trust add " + client.String()}
-	if h.clients.Kind(client) == access.Container { // other nodes' containers have the same address
-		lost.Fix += " --on " + h.view.NodeName(h.view.Self)
-	}
+	lost := release.LostClient{Client: client, Fix: h.clients.TrustCommand(client)}
 	before := h.clients.BeforeUpgrade()
 	loses := func(t access.Target) bool { return before.Allows(client, t) && !h.clients.Allows(client, t) }
 	_, isWorkload := h.workloads[to]

@@ -48,6 +48,7 @@ type Clients struct {
 	Internal []netip.Prefix // internal networks, without this node's addresses
 	Guests   []GuestLAN
 
+	node    string                    // Host.Node
 	kinds   [numClients]*netipx.IPSet // disjoint; without Granted and the other nodes
 	grants  []grant
 	allowed [numTargets]*netipx.IPSet
@@ -114,7 +115,7 @@ func Derive(v *state.View, h Host) *Clients {
 func derive(v *state.View, h Host) *Clients {
 	given := rulesOf(v, h.Node)
 	rules := given.withGuests(v)
-	c := &Clients{Docker: h.Docker.Bridges,
+	c := &Clients{node: h.Node, Docker: h.Docker.Bridges,
 		Settings: Settings{Open: !v.Trust.Closed, Mixed: v.Trust.Mixed, DockerSetUp: h.Docker.SetUp}}
 	c.Subnets, c.Own = subnetsOf(v, h.Addrs)
 

@@ -57,9 +57,10 @@ func (c *Boundary) Status(v *state.View) (r health.Report) {
 		if !nearby.Contains(a) || !lacks || len(r.Problems) == mostNamed {
 			continue
 		}
-		fix := fmt.Sprintf("if it needs them, run `nodectl trust add %s`; otherwise publish a port for it", a)
+		command := clients.TrustCommand(a)
+		fix := "if it needs them, run `" + command + "`; otherwise publish a port for it"
 		if clients.Kind(a) == access.Container {
-			fix = fmt.Sprintf("connect it to a network of the cluster, or run `nodectl trust add %s --on %s`", a, c.Config.Node.Name)
+			fix = "connect it to a network of the cluster, or admit its whole Docker network with `" + command + "`"
 		}
 		what := "routed access to workloads or VIPs"
 		if !clients.Allows(a, access.Recursion) {

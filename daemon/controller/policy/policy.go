@@ -24,6 +24,10 @@ type Options struct {
 type Rules interface {
 	// TracePolicy follows a new connection through them.
 	TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (api.PolicyKernel, error)
+	// IsContainer reports whether a client is on one of Docker's own networks on this host.
+	IsContainer(client netip.Addr) bool
+	// Admits reports whether this node routes a client to a workload's own address.
+	Admits(client, workload netip.Addr) bool
 }
 
 // Policies are the policies of the cluster.

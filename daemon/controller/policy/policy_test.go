@@ -167,6 +167,9 @@ func (kernel) TracePolicy(netip.Addr, netip.AddrPort, uint8) (api.PolicyKernel, 
 	return api.PolicyKernel{Chain: "ingress"}, nil
 }
 
+func (kernel) IsContainer(netip.Addr) bool { return false }
+func (kernel) Admits(_, _ netip.Addr) bool { return false }
+
 // TestKernelsAreCompared: a node whose kernel denies what the records allow is named.
 func TestKernelsAreCompared(t *testing.T) {
 	env := fake.New(t)

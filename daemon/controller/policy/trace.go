@@ -56,11 +56,19 @@ func (c *Policies) Test(ctx context.Context, q url.Values) (api.PolicyTest, erro
 		return out, api.Invalid("%s to %s: %d connections, at most %d are tested at once: name a backend", out.From,
 			out.To, len(from)*len(to), maxPolicyPairs)
 	}
+	_, notAddress := netip.ParseAddr(out.To)
 	for _, a := range from {
 		for _, b := range to {
-			if a.Addr().Is4() == b.Addr().Is4() {
-				out.Results = append(out.Results, c.policyResult(ctx, v, a.Addr(), b, proto))
+			if a.Addr().Is4() != b.Addr().Is4() {
+				continue
 			}
+			r := c.policyResult(ctx, v, a.Addr(), b, proto)
+			// A name also stands for the published ports that lead to it.
+			if r.Trust != "" && notAddress != nil && isPublished(c.Store.Snapshot(), b, proto) {
+				r.Trust = ""
+			}
+			r.Allowed = r.Allowed && r.Trust == ""
+			out.Results = append(out.Results, r)
 		}
 	}
 	if len(out.Results) == 0 {
@@ -79,13 +87,24 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 			ask = append(ask, id)
 		}
 	}
-	var forwarder state.NodeID // the node of a device, if it leaves the decision to a node at another site
+	var forwarder state.NodeID // leaves the isolation of networks to another node, such as a device's at another site
 	if d := v.DeviceAt(src); d != nil {
 		if route := d.RouteTo(dst.Addr()); route != nil && route.Gateway != "" {
 			if forwarder = d.Node; !slices.Contains(ask, route.Gateway) {
 				ask = append(ask, route.Gateway)
 			}
 		}
+	}
+	// Docker masquerades its own networks. So this node judges such a container, and the target's node sees this one.
+	gatekeeper := state.NodeID(r.Ingress.Node)
+	remoteSrc := src
+	if own := c.masqueradedAs(v, src, gatekeeper); own.IsValid() {
+		forwarder = gatekeeper
+		gatekeeper = c.Self
+		remoteSrc = own
+		ask = slices.Insert(ask, 0, c.Self)
+		r.Ingress = Evaluate(v, own, dst, proto).Ingress
+		r.Allowed = r.Networks == "" && r.Ingress.Allowed
 	}
 	if len(ask) == 0 {
 		ask = []state.NodeID{c.Self} // between outsiders, and by this node
@@ -94,9 +113,17 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 		ask = nil // it leaves its namespace for a service only, and comes back
 	}
 	for _, id := range ask {
-		k, err := c.policyKernel(ctx, id, policyProbe{src, dst, proto})
+		probe := policyProbe{src, dst, proto}
+		if id != c.Self {
+			probe.Src = remoteSrc
+		}
+		k, err := c.policyKernel(ctx, id, probe)
 		k.Node = v.NodeName(id)
-		k.Untrusted = k.Untrusted && len(endAt(v, src).nodes) == 0 // nodes use the tunnels
+		k.Untrusted = k.Untrusted && len(endAt(v, probe.Src).nodes) == 0 // nodes use the tunnels
+		if k.Untrusted && id != c.Self && c.Rules.Admits(src, dst.Addr()) { // it can enter by this node
+			k.Untrusted = false
+			k.Reason = ""
+		}
 		if err != nil {
 			k.Error = err.Error()
 		} else {
@@ -109,8 +136,7 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 		}
 		byHost := k.Untrusted && r.Ingress.Node == "" && !k.Allowed // the target is no workload
 		k.Differs = k.Differs && !byHost
-		if byHost || k.Untrusted && string(id) == r.Ingress.Node && !isPublished(c.Store.Snapshot(), dst, proto) {
-			r.Allowed = false
+		if byHost || k.Untrusted && id == gatekeeper {
 			r.Trust = cmp.Or(k.Reason, "no rule trusts it") // a node of the baseline gives no reason
 		}
 		r.Differs = r.Differs || k.Differs
@@ -122,6 +148,21 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 		}
 	}
 	return r
+}
+
+// masqueradedAs returns the address with which a container on Docker's own networks arrives at another node; invalid:
+// the client is no such container, or the node is this one.
+func (c *Policies) masqueradedAs(v *state.View, client netip.Addr, at state.NodeID) netip.Addr {
+	self := v.NodeByID(c.Self)
+	if at == "" || at == c.Self || self == nil || v.WorkloadAt(client) != nil || !c.Rules.IsContainer(client) {
+		return netip.Addr{}
+	}
+	for _, a := range slices.Backward(v.AddrsOf(self)) { // those in its networks come last
+		if a.Is4() == client.Is4() {
+			return a
+		}
+	}
+	return netip.Addr{}
 }
 
 // isPublished reports whether a workload's port is the target of a published port, a node port or an external address.

@@ -42,6 +42,19 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 	return k, nil
 }
 
+// IsContainer reports whether a client is on one of Docker's own networks on this host.
+func (c *Rules) IsContainer(client netip.Addr) bool {
+	_, found := c.Clients(c.Store.Snapshot().View()).DockerSubnet(client)
+	return found
+}
+
+// Admits reports whether this node routes a client to a workload's own address.
+func (c *Rules) Admits(client, workload netip.Addr) bool {
+	v := c.Store.Snapshot().View()
+	i := slices.IndexFunc(v.Networks, func(n state.NetworkView) bool { return n.Has(workload) })
+	return i >= 0 && c.Clients(v).Routed(client, access.Destination{Network: &v.Networks[i].Network}).Allowed
+}
+
 // hostRefusal returns the chain that drops an outside client's packet to an address of no network, and why.
 func hostRefusal(v *state.View, clients *access.Clients, rs nft.Ruleset, p nft.Packet) (chain, reason string) {
 	inNetwork := slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool { return n.Has(p.Dst) })

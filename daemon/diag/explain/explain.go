@@ -260,6 +260,10 @@ func (x *Explainer) peer(v *state.View, id state.NodeID) api.Check {
 
 // encryption is the way of a network's encrypted packets to a node. There is no step while the cluster sends none.
 func (x *Explainer) encryption(v *state.View, id state.NodeID, network string) []api.Check {
+	if awaitsEncryption(v, id, network) {
+		return []api.Check{fail("encryption", "see `nodectl encryption status`",
+			"the path to %s is public, and carries no workload traffic until it is encrypted", v.NodeName(id))}
+	}
 	nw := v.Network(network)
 	if nw == nil || v.Encryption.Phase < state.PhaseCarry {
 		return nil
@@ -283,6 +287,11 @@ func (x *Explainer) encryption(v *state.View, id state.NodeID, network string) [
 		c.Detail += ", tunnel address " + way.Tunnel.String()
 	}
 	return []api.Check{c}
+}
+
+func awaitsEncryption(v *state.View, id state.NodeID, network string) bool {
+	nw, node := v.Network(network), v.NodeByID(id)
+	return nw != nil && node != nil && v.AwaitsEncryption(nw, node)
 }
 
 // probe is what is known of the way to a node.

@@ -192,6 +192,9 @@ func (in *inquiry) checkWay(ctx context.Context, d destination, target netip.Add
 			return nil, nil
 		}
 		in.add(in.encryption(in.v, node, network)...)
+		if awaitsEncryption(in.v, node, network) {
+			return nil, nil // it has no route meanwhile
+		}
 	}
 	if err := in.checkPolicy(ctx, d, src, target); err != nil {
 		return nil, err
@@ -275,8 +278,8 @@ func (in *inquiry) checkPolicy(ctx context.Context, d destination, src netip.Add
 	case r.Networks != "" && d.entry == nil && d.service == nil:
 		in.add(fail("network", "publish a port of the workload", "%s", r.Networks))
 	case d.entry == nil && d.service == nil && untrusted >= 0:
-		in.add(fail(stepTrust, "publish a port, or run `nodectl trust add "+r.From.String()+"`",
-			"%s is not a trusted client of the workload's node: %s", r.From, cmp.Or(r.Kernel[untrusted].Reason, "no rule trusts it")))
+		in.add(fail(stepTrust, "publish a port, or "+in.trustAdvice(r.From), "%s is not a trusted client of %s: %s",
+			r.From, r.Kernel[untrusted].Node, cmp.Or(r.Kernel[untrusted].Reason, "no rule trusts it")))
 	case !r.Egress.Allowed:
 		in.add(denies(r.Egress, "egress", cmp.Or(r.Ingress.Endpoint, to.Addr().String())))
 	case !r.Ingress.Allowed:

@@ -130,7 +130,7 @@ func (x *Explainer) frontend(ctx context.Context, from netip.Addr, f frontend, b
 		c.Status, c.Detail = api.CheckSkip, c.Detail+": "+err.Error()
 		return c, target
 	case slices.Contains(tr.Chains, filter.UntrustedChain):
-		return fail(c.Name, "use a node port or an external address, or run `nodectl trust add "+from.String()+"`",
+		return fail(c.Name, "use a node port or an external address, or "+x.trustAdvice(from),
 			"%s: this node does not trust %s", c.Detail, from), target
 	case tr.Action != "accept":
 		c.Status, c.Detail = api.CheckFail, fmt.Sprintf("%s: the rules of this node answer with %s", c.Detail, tr.Action)

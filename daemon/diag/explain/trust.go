@@ -15,6 +15,10 @@ import (
 
 const stepTrust = "trust"
 
+func (x *Explainer) trustAdvice(client netip.Addr) string {
+	return "run `" + x.Clients(x.Store.Snapshot().View()).TrustCommand(client) + "`"
+}
+
 // checkEntrance adds a step if this node refuses an outside client at the address that it connects to.
 func (in *inquiry) checkEntrance(ctx context.Context, d destination) {
 	client := in.client.outside
@@ -24,7 +28,7 @@ func (in *inquiry) checkEntrance(ctx context.Context, d destination) {
 	}
 	refuse := func(what string, target access.Target) {
 		if verdict := in.Clients(in.v).Judge(client, target); !verdict.Allowed {
-			in.add(fail(stepTrust, "run `nodectl trust add "+client.String()+"`", "%s gets no %s: %s", client, what, verdict.Reason))
+			in.add(fail(stepTrust, in.trustAdvice(client), "%s gets no %s: %s", client, what, verdict.Reason))
 		}
 	}
 	zones, isDNS := in.Zones(client, d.front)
@@ -49,7 +53,7 @@ func (in *inquiry) checkTranslated(ctx context.Context, d destination) {
 	test, err := in.Policies.Test(ctx, url.Values{"from": {client}, "to": {d.front.Addr().String()},
 		"port": {strconv.Itoa(int(d.front.Port()))}, "protocol": {in.Protocol}})
 	if err == nil && test.Results[0].Trust != "" {
-		in.add(fail(stepTrust, "use an address on the client's side, or run `nodectl trust add "+client+"`",
+		in.add(fail(stepTrust, "use an address on the client's side, or "+in.trustAdvice(in.client.outside),
 			"%s does not reach %s: %s", client, d.front, test.Results[0].Trust))
 	}
 }

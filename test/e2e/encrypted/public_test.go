@@ -45,6 +45,7 @@ func TestPublicSubnet(t *testing.T) {
 	b.Until("node1", "nodectl service show db", "the path to node2 waits for encryption")
 	b.Until("node1", "ip route show 10.244.2.0/24", "^unreachable")
 	b.Until("node1", "ip -6 route show fd00:10:244::200/120", "^unreachable")
+	b.Want(b.Fail("node1", "nodectl explain --from here "+there.Addr+":80"), "broken at encryption: the path to node2 is public")
 	here.Fail("ping -c1 -W1 " + there.Addr)
 	there.Fail("ping -c1 -W1 " + here.Addr)
 	here.Fail("curl -sS --max-time 1 http://10.96.1.1/")

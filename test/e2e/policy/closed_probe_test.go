@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv4"
 
 	"nodenet/internal/access"
 	"nodenet/test/harness/scenario"
@@ -135,6 +137,25 @@ func (p *prober) allCells(v visitor) []cell {
 const innerPacket = "0800" + "4500005c00000000401161a0" + "0af40205" + "0af40105" + "270f270f00480000"
 
 const innerSize = 64
+
+// sendUnreachable sends an ICMP error that belongs to no connection.
+func sendUnreachable(from, to string) error {
+	quoted, err := hex.DecodeString(strings.TrimPrefix(innerPacket, "0800"))
+	if err != nil {
+		return err
+	}
+	message := icmp.Message{Type: ipv4.ICMPTypeDestinationUnreachable, Body: &icmp.DstUnreach{Data: quoted}}
+	packet, err := message.Marshal(nil)
+	if err != nil {
+		return err
+	}
+	c, err := icmp.ListenPacket("ip4:icmp", from)
+	if err != nil {
+		return err
+	}
+	_, err = c.WriteTo(packet, &net.IPAddr{IP: net.ParseIP(to)})
+	return errors.Join(err, c.Close())
+}
 
 // newProber listens in web1 for what comes through the tunnel.
 func newProber(s *scenario.Scenario) *prober {

@@ -173,6 +173,52 @@ func TestRefusalsAreExplained(t *testing.T) {
 		s.Reject(out, "DIFFERS")
 	}
 	s.Want(s.Run("node1", "nodectl policy test --from 192.168.2.50 --to web1:80"), "allowed, only as published")
+	for _, address := range []string{"10.244.1.5", "10.96.0.30"} {
+		s.Want(s.Fail("node1", "nodectl policy test --from 192.168.2.50 --to "+address+":80"), "tcp  denied", "does not trust")
+	}
+
+	s.Shell("node1", "nodectl trust add 192.168.2.50 --on node1; nodectl wait --converged")
+	s.Until(scenario.Machine, "ip netns exec office curl -sf -m 2 http://10.244.2.5/")
+	s.Reject(s.Run("node1", "nodectl policy test --from 192.168.2.50 --to 10.244.2.5:80"), "does not trust")
+	s.Want(s.Run("node1", "nodectl explain --from 192.168.2.50 10.244.2.5:80"), "nothing is broken")
+}
+
+// TestContainerIsJudgedAtHome: its own node decides on a container, although the target's node has the same subnet.
+func TestContainerIsJudgedAtHome(t *testing.T) {
+	s := closedLab(t).s
+	s.Shell("node2", "ip link add docker0 up type bridge; ip address add 172.17.0.1/24 dev docker0")
+	const (
+		request = "ip netns exec docker0 curl -sf -m 1 http://10.244.2.5/"
+		test    = "nodectl policy test --from 172.17.0.50 --to 10.244.2.5:80"
+		explain = "nodectl explain --from 172.17.0.50 10.244.2.5:80"
+	)
+	s.Shell("node2", "nodectl trust add 172.17.0.0/24 --on node2; nodectl wait --converged")
+	s.Fail(scenario.Machine, request)
+	s.Want(s.Fail("node1", test), "tcp  denied", "node1 does not trust")
+	advice := s.Match(s.Fail("node1", explain), "`(nodectl trust add 172.17.0.0/24 --on node1)`")
+
+	s.Shell("node2", "nodectl trust rm 172.17.0.0/24 --on node2; "+advice+"; nodectl wait --converged")
+	s.Until(scenario.Machine, request)
+	s.Reject(s.Run("node1", test), "does not trust")
+	s.Want(s.Run("node1", explain), "nothing is broken")
+	s.Reject(s.Fail("node1", "nodectl policy test --from 172.17.0.50 --to 10.245.2.5:80"), "DIFFERS")
+
+	s.Shell("node1", `printf 'policy web {\nselect app=web2\ningress {\nfrom prefix 172.17.0.0/24\n}\n}\n' | nodectl policy add -f -
+		nodectl wait --converged`)
+	s.Fail(scenario.Machine, request)
+	s.Reject(s.Fail("node1", test), "DIFFERS")
+}
+
+// TestErrorsAreNoClients: a router that routes the VIPs to a node also returns errors for late packets from them.
+func TestErrorsAreNoClients(t *testing.T) {
+	s := closedLab(t).s
+	s.Run(scenario.Machine, "ip -n office address add 192.168.2.51/24 dev eth0")
+	if err := s.Existing("office").Do(func() error { return sendUnreachable("192.168.2.51", "10.96.0.30") }); err != nil {
+		t.Fatal(err)
+	}
+	s.Fail(scenario.Machine, "ip netns exec office curl -sf -m 1 http://10.96.0.30/")
+	s.Until("node1", "nodectl status", `192\.168\.2\.50 was refused`)
+	s.Reject(s.Run("node1", "nodectl status"), `192\.168\.2\.51`)
 }
 
 // TestMasqueradedContainer: another node tells a container from the host whose address it has.
