@@ -56,7 +56,8 @@ func (c *Policies) Test(ctx context.Context, q url.Values) (api.PolicyTest, erro
 		return out, api.Invalid("%s to %s: %d connections, at most %d are tested at once: name a backend", out.From,
 			out.To, len(from)*len(to), maxPolicyPairs)
 	}
-	_, notAddress := netip.ParseAddr(out.To)
+	_, err = netip.ParseAddr(out.To)
+	byName := err != nil
 	for _, a := range from {
 		for _, b := range to {
 			if a.Addr().Is4() != b.Addr().Is4() {
@@ -64,7 +65,7 @@ func (c *Policies) Test(ctx context.Context, q url.Values) (api.PolicyTest, erro
 			}
 			r := c.policyResult(ctx, v, a.Addr(), b, proto)
 			// A name also stands for the published ports that lead to it.
-			if r.Trust != "" && notAddress != nil && isPublished(c.Store.Snapshot(), b, proto) {
+			if r.Trust != "" && byName && isPublished(c.Store.Snapshot(), b, proto) {
 				r.Trust = ""
 			}
 			r.Allowed = r.Allowed && r.Trust == ""
@@ -120,7 +121,8 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 		k, err := c.policyKernel(ctx, id, probe)
 		k.Node = v.NodeName(id)
 		k.Untrusted = k.Untrusted && len(endAt(v, probe.Src).nodes) == 0 // nodes use the tunnels
-		if k.Untrusted && id != c.Self && c.Rules.Admits(src, dst.Addr()) { // it can enter by this node
+		entersHere := k.Untrusted && id != c.Self && c.Rules.Admits(src, dst.Addr())
+		if entersHere {
 			k.Untrusted = false
 			k.Reason = ""
 		}
