@@ -120,8 +120,10 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
 		Changed: n.linksChanged,
 		Ready:   n.mayAttract,
-		Standby: n.standby,
-		Budget:  n.arpBudget,
+
+		TookIngress: func() { n.floating.Taken() },
+		Standby:     n.standby,
+		Budget:      n.arpBudget,
 	}
 	n.certs = n.newCerts()
 	n.webPlans.Former = n.certs.FormerRoutes

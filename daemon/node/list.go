@@ -92,6 +92,7 @@ func (n *Node) list() []part {
 		{name: "ingress", run: n.ingress.Run, once: true, wait: n.ingress.Wait, status: ifUsed(n.ingress.Status),
 			set: func(in *input) { n.ingress.Set(in.view.Rev, n.webPlans.Plan(in.view)) }},
 		{name: "ingress address", run: n.floating.Run, status: ofView(n.floating.Status)},
+		{name: "ingress terms", run: n.floating.RunTerms},
 		{name: "fitness", run: n.runFitness, status: ofView(floating.FaultStatus)},
 		{name: "cloud provider", run: n.provider.Run, status: ofView(n.provider.Status), handlers: n.provider.Handlers},
 		{name: "dns address", status: ifAny(n.floating.DNSStatus)},

@@ -85,7 +85,11 @@ type Options struct {
 	Ready func(rev uint64, role state.Role) bool
 	// Changed gets the links, first at the start and then whenever one
 	// changed; nil: nothing does. It must not block.
-	Changed  func([]neighbor.Link)
+	Changed func([]neighbor.Link)
+	// TookIngress is called when this node takes an ingress address, which Addresses then shows; nil: nothing is. It
+	// must not block, nor call the Speaker.
+	TookIngress func()
+
 	Logger   *slog.Logger
 	Registry prometheus.Registerer // nil: no metrics
 	Part     *supervise.Part       // begins again after a panic; nil: none does

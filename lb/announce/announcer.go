@@ -195,6 +195,9 @@ func (a *announcer) take(now time.Time, why string) {
 	a.taken = now
 	a.clear = clearance{until: now.Add(clearFor), next: true}
 	a.repeat(now, a.purpose)
+	if a.plan.Role == state.RoleIngress && a.s.opt.TookIngress != nil {
+		a.s.opt.TookIngress()
+	}
 }
 
 // yield leaves the address to the rival until it is silent.

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -186,6 +187,8 @@ type lanHost struct {
 	look        chan struct{}
 	frozenUntil time.Time // the daemon reads no frame before
 
+	tookIngress atomic.Int32 // calls of Options.TookIngress
+
 	cluster standby.Cluster
 	speaker *Speaker
 	stop    func()
@@ -276,7 +279,7 @@ func (h *lanHost) run(v *state.View) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		return h.ready && (h.stuck == 0 || rev <= h.stuck)
-	}})
+	}, TookIngress: func() { h.tookIngress.Add(1) }})
 	if err != nil {
 		h.l.t.Fatal(err)
 	}

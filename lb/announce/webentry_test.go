@@ -117,3 +117,21 @@ func TestWebHolderRestarts(t *testing.T) {
 		})
 	}
 }
+
+func TestIngressTakeoverIsReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newLAN(t).host(1)
+		ssh := svc("ssh", addrN(203))
+		h.run(viewOf(1, webNodes(0, 1), ssh))
+		defer func() { h.stop() }()
+		time.Sleep(time.Minute)
+		if n := h.tookIngress.Load(); n != 0 {
+			t.Errorf("a standby reports %d takeovers", n)
+		}
+		h.sees(viewOf(1, down(webNodes(0, 1), 2), ssh))
+		time.Sleep(time.Minute)
+		if n := h.tookIngress.Load(); n != 1 {
+			t.Errorf("the new holder reports %d takeovers, want 1", n)
+		}
+	})
+}

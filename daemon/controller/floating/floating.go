@@ -46,10 +46,13 @@ type Addresses struct {
 	upstream    upstreamCheck
 	again       chan struct{}
 	due         atomic.Bool // a timer will send to again
+	taken       chan struct{}
 }
 
 // New returns Addresses that do nothing until Run.
-func New(o Options) *Addresses { return &Addresses{Options: o, again: make(chan struct{}, 1)} }
+func New(o Options) *Addresses {
+	return &Addresses{Options: o, again: make(chan struct{}, 1), taken: make(chan struct{}, 1)}
+}
 
 // Record returns the part of the node's record; nil: the node names no address. The values that the node stored
 // earlier are kept, so that a restart moves no address.
@@ -104,27 +107,12 @@ func (c *Addresses) pass(ctx context.Context) error {
 		if now.Web != nil {
 			now.Web.Down = down
 		}
-		for i := range held {
-			if w := now.Web.Address(held[i].Addr); w != nil && held[i].Announced() {
-				w.Term = c.term(sn.View(), w)
-			}
-		}
+		c.setTerms(sn.View(), now.Web, held)
 		if reflect.DeepEqual(now.Web, self.Web) && now.Unfit == self.Unfit && now.NoUpstream == self.NoUpstream {
 			return nil
 		}
 		return []state.Op{state.Put(state.Owner, state.KindNode, "self", now)}
 	})
-}
-
-// term returns the term of an address that this node has announced until a moment ago.
-func (c *Addresses) term(v *state.View, w *state.WebAddress) uint64 {
-	term := placement.Term(v, w.Addr)
-	if term != w.Term && slices.ContainsFunc(placement.FloatingIPs(v), func(a placement.FloatingIP) bool {
-		return a.Addr == w.Addr && a.Owner == c.Self
-	}) {
-		return term
-	}
-	return w.Term
 }
 
 // isDown checks the entry once, and returns what the record is to say.
