@@ -27,7 +27,7 @@ func newShell(t *testing.T) shell {
 	dir, err := os.MkdirTemp("", "gpg") // t.TempDir can be too long for the agent's socket
 	must(t, err)
 	sh := shell{t, dir}
-	t.Cleanup(func() { sh.run("gpgconf --kill all; rm -r $T") })
+	t.Cleanup(func() { sh.run("gpgconf --kill all; rm -rf $T") }) // -f: the agent removes its sockets as it exits
 	sh.run("printf 's2k-count 65536\npinentry-program /bin/false\n' >$T/gpg-agent.conf")
 	return sh
 }
