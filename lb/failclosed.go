@@ -26,10 +26,19 @@ var errFiltersPanic = errors.New("internal error: see the log")
 // WaitFilters returns once this LB has put the filters of a revision into the kernel, even if services fail. While
 // newer filters fail, it waits for any revision. When ctx ends, the error has the cause.
 func (b *LB) WaitFilters(ctx context.Context, rev uint64) error {
+	return b.waitUntil(ctx, func(s filterState) bool { return s.loaded && s.rev >= rev })
+}
+
+// WaitTried returns once a pass for a revision has ended, even if it failed.
+func (b *LB) WaitTried(ctx context.Context, rev uint64) error {
+	return b.waitUntil(ctx, func(s filterState) bool { return s.rev >= rev })
+}
+
+func (b *LB) waitUntil(ctx context.Context, done func(filterState) bool) error {
 	var passed <-chan struct{}
 	for {
 		s := b.filterState()
-		if s.loaded && s.rev >= rev {
+		if done(s) {
 			return nil
 		}
 		if passed == nil { // only now, because it exempts the next pass from the budget

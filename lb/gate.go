@@ -132,7 +132,7 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 	var ports []uint16
 	for _, x := range g.vxlans {
 		udp, port := nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: x.port}
-		vxlans = append(vxlans, denied(udp, port, nft.MatchVNI{VNI: x.vni}))
+		vxlans = append(vxlans, denied(udp, port, nft.MatchVNI{First: x.vni, Last: x.vni}))
 		if !slices.Contains(ports, x.port) {
 			ports = append(ports, x.port)
 			in = append(in, nft.Rule{udp, port, nft.Jump("gate_vxlan")})

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,10 +14,7 @@ import (
 // error names the difference. It lists everything, on a netlink socket of its
 // own in the calling thread's network namespace.
 func (b *LB) Inspect() (nft.Ruleset, error) {
-	b.mu.Lock()
-	want := b.desired
-	b.mu.Unlock()
-	if want == nil {
+	if b.programmed() == nil {
 		return nft.Ruleset{}, errors.New("nothing is programmed yet: the node is starting")
 	}
 	k, err := nft.OpenKernel()
@@ -24,15 +22,25 @@ func (b *LB) Inspect() (nft.Ruleset, error) {
 		return nft.Ruleset{}, err
 	}
 	defer func() { _ = k.Close() }()
-	return inspect(k, want)
+	return inspect(k, b.programmed)
+}
+
+// programmed returns what the kernel should hold now, which can be older than the last Set. It waits for a change in
+// progress.
+func (b *LB) programmed() *desired {
+	b.applying.Lock()
+	defer b.applying.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return cmp.Or(b.attempted, b.desired)
 }
 
 // inspect repeats a failed listing if a transaction came between, since chains and sets are listed one by one.
-func inspect(k nft.Kernel, want *desired) (rs nft.Ruleset, err error) {
+func inspect(k nft.Kernel, want func() *desired) (rs nft.Ruleset, err error) {
 	const tries = 5
 	for range tries {
 		before, beforeErr := k.Generation()
-		if rs, err = list(k, want); err == nil {
+		if rs, err = list(k, want()); err == nil {
 			break
 		}
 		if after, afterErr := k.Generation(); beforeErr != nil || afterErr != nil || after == before {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/lb/filter"
 	"nodenet/lb/nft"
 )
 
@@ -15,11 +16,12 @@ func TestInspect(t *testing.T) {
 	s := newSpace(t)
 	k := s.kernel()
 	want := &desired{testView(), testLocal()}
-	if _, err := inspect(k, want); err == nil || !strings.Contains(err.Error(), "is missing") {
+	programmed := func() *desired { return want }
+	if _, err := inspect(k, programmed); err == nil || !strings.Contains(err.Error(), "is missing") {
 		t.Errorf("without tables: %v", err)
 	}
 	tab, _ := syncKernel(t, k, nil, Derive(want.v, want.l))
-	rs, err := inspect(k, want)
+	rs, err := inspect(k, programmed)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,14 +53,32 @@ func TestInspect(t *testing.T) {
 		t.Errorf("the last question is %s, want whether it leaves the cluster", l)
 	}
 	s.nft("", "delete", "element", "inet", "nodenet", "svc", "{ 10.96.0.23 . tcp . 80 }")
-	if rs, err = inspect(k, want); err != nil {
+	if rs, err = inspect(k, programmed); err != nil {
 		t.Fatal(err)
 	}
 	if v := nft.Trace(rs, p); v.Action != "reset" {
 		t.Errorf("with the element gone: %s, want reset", verdictText(v))
 	}
 	s.nft("", "flush", "chain", "inet", "nodenet", "vip")
-	if _, err := inspect(k, want); err == nil || !strings.Contains(err.Error(), "chain vip differs") {
+	if _, err := inspect(k, programmed); err == nil || !strings.Contains(err.Error(), "chain vip differs") {
 		t.Errorf("with a chain flushed: %v", err)
+	}
+}
+
+// A change that waits for its pass is no change from outside.
+func TestInspectWhileAChangeWaits(t *testing.T) {
+	s := newSpace(t)
+	b, stop := watched(t, s, s.kernel())
+	defer stop()
+	if err := b.apply(&desired{testView(), testLocal()}); err != nil {
+		t.Fatal(err)
+	}
+	next := testLocal()
+	next.Boundary.Tunnels = []filter.Tunnel{{Port: 4789, VNI: 7}}
+	b.Set(testView(), next)
+	var err error
+	s.do(func() { _, err = b.Inspect() })
+	if err != nil {
+		t.Error(err)
 	}
 }

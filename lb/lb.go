@@ -108,6 +108,9 @@ type LB struct {
 
 	selfChecks chan chan<- error // see SelfCheck
 
+	applying  sync.Mutex // held while the tables change
+	attempted *desired   // by the last change
+
 	mu        sync.Mutex
 	desired   *desired
 	sizes     [2]int     // services and backends of the newest table
@@ -367,6 +370,9 @@ func (b *LB) unchanged(g uint32) bool {
 
 // apply makes the kernel equal to what is wanted, in at most one transaction.
 func (b *LB) apply(want *desired) error {
+	b.applying.Lock()
+	defer b.applying.Unlock()
+	b.attempted = want
 	start := time.Now()
 	k := b.opt.Kernel
 	if b.inherited != nil {

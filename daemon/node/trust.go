@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -54,6 +55,10 @@ func (n *Node) initialRecords(sn *state.Snapshot) (ops []state.Op) {
 func (n *Node) exposure(ctx context.Context, q url.Values) ([]api.NodeExposure, error) {
 	v := n.Store.Snapshot().View()
 	n.Settle(ctx, v.Rev)
+	// Older rules would show the view's new networks as open.
+	if err := n.lb.WaitTried(ctx, v.Rev); err != nil {
+		return nil, fmt.Errorf("wait for the packet rules: %w", err)
+	}
 	rules, err := n.rules.LB.Inspect()
 	if err != nil {
 		return nil, err

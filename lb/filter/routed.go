@@ -35,7 +35,7 @@ func RefusedSet(v nft.Version) nft.Set {
 func (b *Boundary) routedSets() []nft.Set {
 	var pairs [len(nft.Versions)][]nft.Elem
 	var taken []netip.Prefix // the kernel refuses elements that overlap
-	for _, p := range b.Ungranted {
+	for _, p := range joined(b.Ungranted) {
 		clients := access.Set(p.From).Ranges()
 		for _, to := range access.Set(p.To, taken...).Ranges() {
 			v := nft.VersionOf(to.From())
@@ -50,6 +50,18 @@ func (b *Boundary) routedSets() []nft.Set {
 			Key: []nft.Kind{nft.AddrKind(v), nft.AddrKind(v)}, Interval: true, Elems: nft.Sorted(pairs[v])})
 	}
 	return sets
+}
+
+// joined makes one pair of successive ones with the same clients, so that adjacent destinations share elements.
+func joined(pairs []Pair) (out []Pair) {
+	for _, p := range pairs {
+		if last := len(out) - 1; last >= 0 && slices.Equal(out[last].From, p.From) {
+			out[last].To = append(out[last].To, p.To...)
+		} else {
+			out = append(out, Pair{From: p.From, To: slices.Clone(p.To)})
+		}
+	}
+	return out
 }
 
 func between(clients []netipx.IPRange, to netipx.IPRange) (elems []nft.Elem) {

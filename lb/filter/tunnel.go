@@ -2,6 +2,7 @@ package filter
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -35,29 +36,56 @@ func IsOfTunnel(s *nft.Set) bool { return strings.HasPrefix(s.Name, sendersPrefi
 
 func (b *Boundary) tunnelSets() (sets []nft.Set) {
 	for _, t := range b.Tunnels {
-		sets = append(sets, addresses(t.sendersSet(), t.Senders)...)
+		if len(t.Senders) > 0 {
+			sets = append(sets, addresses(t.sendersSet(), t.Senders)...)
+		}
 	}
 	return sets
 }
 
 func (b *Boundary) tunnelChains() []nft.Chain {
-	var ports []uint16
 	var toPorts, rules []nft.Rule
+	vnis := map[uint16][]uint32{}
 	for _, t := range b.Tunnels {
-		udp := nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: t.Port}}
-		if !slices.Contains(ports, t.Port) {
-			ports = append(ports, t.Port)
-			toPorts = append(toPorts, slices.Concat(udp, nft.Rule{nft.GoTo("tunnel")}))
+		rules = append(rules, t.exceptions()...)
+		vnis[t.Port] = append(vnis[t.Port], t.VNI)
+	}
+	for _, port := range slices.Sorted(maps.Keys(vnis)) {
+		toPorts = append(toPorts, toPort(port, nft.GoTo("tunnel")))
+		for _, run := range runs(vnis[port]) {
+			rules = append(rules, toPort(port, run, nft.GoTo(UntrustedChain)))
 		}
-		ours := func(more ...nft.Stmt) nft.Rule { return slices.Concat(udp, nft.Rule{nft.MatchVNI{VNI: t.VNI}}, more) }
-		for _, v := range nft.Versions {
-			rules = append(rules, ours(nft.In(v.Name(t.sendersSet()), v.Saddr()), nft.Return))
-		}
-		if t.Group.IsValid() {
-			group := nft.MatchAddr{F: nft.VersionOf(t.Group).Daddr(), Prefix: netip.PrefixFrom(t.Group, t.Group.BitLen())}
-			rules = append(rules, ours(group, nft.Return))
-		}
-		rules = append(rules, ours(nft.GoTo(UntrustedChain)))
 	}
 	return []nft.Chain{{Name: tunnelPortsChain, Rules: toPorts}, {Name: "tunnel", Rules: rules}}
+}
+
+// exceptions returns the rules for Senders and Group.
+func (t *Tunnel) exceptions() (rules []nft.Rule) {
+	vni := nft.MatchVNI{First: t.VNI, Last: t.VNI}
+	if len(t.Senders) > 0 {
+		for _, v := range nft.Versions {
+			rules = append(rules, toPort(t.Port, vni, nft.In(v.Name(t.sendersSet()), v.Saddr()), nft.Return))
+		}
+	}
+	if t.Group.IsValid() {
+		group := nft.MatchAddr{F: nft.VersionOf(t.Group).Daddr(), Prefix: netip.PrefixFrom(t.Group, t.Group.BitLen())}
+		rules = append(rules, toPort(t.Port, vni, group, nft.Return))
+	}
+	return rules
+}
+
+func toPort(port uint16, rest ...nft.Stmt) nft.Rule {
+	return append(nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: port}}, rest...)
+}
+
+// runs joins consecutive VNIs, as nodenet assigns them, so that many networks need few rules.
+func runs(vnis []uint32) (out []nft.MatchVNI) {
+	for _, vni := range slices.Sorted(slices.Values(vnis)) {
+		if last := len(out) - 1; last >= 0 && vni <= out[last].Last+1 {
+			out[last].Last = vni
+		} else {
+			out = append(out, nft.MatchVNI{First: vni, Last: vni})
+		}
+	}
+	return out
 }

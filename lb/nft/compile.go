@@ -160,6 +160,15 @@ func (c *compiler) equal(neg bool, data ...byte) {
 	c.add(&expr.Cmp{Op: op, Register: 1, Data: data})
 }
 
+// within compares the first register with a range.
+func (c *compiler) within(first, last []byte) {
+	if slices.Equal(first, last) {
+		c.equal(false, first...)
+		return
+	}
+	c.add(&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: first}, &expr.Cmp{Op: expr.CmpOpLte, Register: 1, Data: last})
+}
+
 // mask keeps bits of the first register.
 // [ bitwise reg 1 = ( reg 1 & 0x0000f0ff ) ^ 0x00000000 ]
 func (c *compiler) mask(m []byte) {
@@ -213,17 +222,12 @@ func (c *compiler) stmt(s Stmt) {
 		c.add(&expr.Cmp{Op: op, Register: 1, Data: binaryutil.BigEndian.PutUint16(s.Port)})
 	case MatchVNI: // [ payload load 3b @ transport header + 12 => reg 1 ]
 		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 12, Len: 3})
-		c.equal(false, binaryutil.BigEndian.PutUint32(s.VNI)[1:]...)
+		c.within(binaryutil.BigEndian.PutUint32(s.First)[1:], binaryutil.BigEndian.PutUint32(s.Last)[1:])
 	case MatchICMP: // [ payload load 1b @ transport header + 0 => reg 1 ] [ cmp gte reg 1 0x0b ] [ cmp lte reg 1 0x0c ]
 		c.need(s.V)
 		c.stmt(MatchProto{ICMPOf(s.V)})
 		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1})
-		if s.First == s.Last {
-			c.equal(false, s.First)
-			return
-		}
-		c.add(&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: []byte{s.First}},
-			&expr.Cmp{Op: expr.CmpOpLte, Register: 1, Data: []byte{s.Last}})
+		c.within([]byte{s.First}, []byte{s.Last})
 	case MatchFragment:
 		c.need(s.V)
 		if s.V == V6 { // [ exthdr load ipv6 1b @ 44 + 0 present => reg 1 ]

@@ -52,8 +52,8 @@ type (
 		Not  bool
 		Port uint16
 	}
-	// MatchVNI compares the network identifier of VXLAN (RFC 7348, section 5); a match of UDP comes before it.
-	MatchVNI struct{ VNI uint32 }
+	// MatchVNI matches a range of VXLAN's network identifiers (RFC 7348, section 5); a match of UDP comes before it.
+	MatchVNI struct{ First, Last uint32 }
 	// MatchICMP matches ICMP or ICMPv6 messages of a range of types.
 	MatchICMP struct {
 		V           Version

@@ -17,12 +17,17 @@ func (s MatchAddr) String() string {
 }
 func (s MatchProto) String() string { return "meta l4proto " + ProtoName(s.Proto) }
 func (s MatchPort) String() string  { return fmt.Sprintf("%s %d", s.F, s.Port) }
-func (s MatchVNI) String() string   { return fmt.Sprintf("@th,96,24 %d", s.VNI) }
 func (s MatchPortBelow) String() string {
 	if s.Not {
 		return fmt.Sprintf("%s >= %d", s.F, s.Port)
 	}
 	return fmt.Sprintf("%s < %d", s.F, s.Port)
+}
+func (s MatchVNI) String() string {
+	if s.First == s.Last {
+		return fmt.Sprintf("@th,96,24 %d", s.First)
+	}
+	return fmt.Sprintf("@th,96,24 %d-%d", s.First, s.Last)
 }
 func (s MatchICMP) String() string {
 	types := fmt.Sprint(s.First)

@@ -274,7 +274,7 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchPortBelow:
 		return (s.F == Dport && p.Dport < s.Port || s.F == Sport && p.Sport < s.Port) != s.Not
 	case MatchVNI:
-		return p.VNI == s.VNI
+		return s.First <= p.VNI && p.VNI <= s.Last
 	case MatchICMP:
 		return t.is(s.V) && p.Proto == ICMPOf(s.V) && s.First <= p.Type && p.Type <= s.Last
 	case MatchFragment:

@@ -22,14 +22,6 @@ type Path struct {
 // PathsTo returns the unicast routes of all tables that cover one of some addresses, also those that lose to a better
 // route. It leaves out nodenet's own.
 func PathsTo(addrs []netip.Addr) ([]Path, error) {
-	links, err := rtnl.Dump(netlink.LinkList)
-	if err != nil {
-		return nil, fmt.Errorf("list links: %w", err)
-	}
-	names := map[int]string{}
-	for _, l := range links {
-		names[l.Attrs().Index] = l.Attrs().Name
-	}
 	addrs = slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare)
 	covers := func(p netip.Prefix) bool {
 		i, _ := slices.BinarySearchFunc(addrs, p.Addr(), netip.Addr.Compare)
@@ -41,7 +33,7 @@ func PathsTo(addrs []netip.Addr) ([]Path, error) {
 			netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 				prefix, ok := rtnl.PrefixOf(r.Dst)
 				if ok && r.Type == unix.RTN_UNICAST && r.Protocol != link.RouteProtocol && covers(prefix) {
-					paths = append(paths, Path{prefix, nextHopDevices(&r, names), r.Table == unix.RT_TABLE_MAIN})
+					paths = append(paths, Path{prefix, nextHopDevices(&r), r.Table == unix.RT_TABLE_MAIN})
 				}
 				return true
 			})
@@ -53,13 +45,15 @@ func PathsTo(addrs []netip.Addr) ([]Path, error) {
 	return paths, nil
 }
 
-func nextHopDevices(r *netlink.Route, names map[int]string) (devices []string) {
-	if name, ok := names[r.LinkIndex]; ok {
-		devices = append(devices, name)
-	}
+// nextHopDevices asks for each link singly: a list of all links fails while many are being created.
+func nextHopDevices(r *netlink.Route) (devices []string) {
+	indexes := []int{r.LinkIndex}
 	for _, hop := range r.MultiPath {
-		if name, ok := names[hop.LinkIndex]; ok {
-			devices = append(devices, name)
+		indexes = append(indexes, hop.LinkIndex)
+	}
+	for _, index := range indexes {
+		if l, err := netlink.LinkByIndex(index); err == nil { // otherwise the hop has no link, or it has gone
+			devices = append(devices, l.Attrs().Name)
 		}
 	}
 	return devices

@@ -44,6 +44,8 @@ func TestMostNetworks(t *testing.T) {
 	}
 	s.File("networks.conf", file.String())
 	s.Want(s.Run("node1", "nodectl apply -f networks.conf"), "997 added")
+	s.Reject(s.Run("node1", "nodectl exposure"), "n996")
+	s.Run("node1", "nodectl trust add 192.168.1.0/24")
 	s.Want(s.Run("node1", "nodectl exposure"), "n996")
 	out, _ := s.Try("node1", "nodectl doctor") // a node that is still busy is a finding
 	s.Want(out, "other resolvers +ok")
