@@ -26,7 +26,7 @@ func commandLine(cmd *cobra.Command, args []string) string {
 	if strings.Contains(cmd.Use, "COMMAND") || strings.Contains(cmd.Use, "TOKEN") {
 		own = strings.Count(cmd.CommandPath(), " ")
 	}
-	for i, a := range hideArgs(cmd, args, func(string) string { return hidden }) {
+	for i, a := range hideArgs(cmd, args, redact.Anyone, func(string) string { return hidden }) {
 		isValue := i > 0 && takesValue(cmd, args[i-1])
 		if !isValue && (a == "--" || !strings.HasPrefix(a, "-")) {
 			if own--; own < 0 {
@@ -44,7 +44,7 @@ func commandLine(cmd *cobra.Command, args []string) string {
 // errorText returns an error without the secrets that it quotes from the command line.
 func errorText(cmd *cobra.Command, args []string, err error) string {
 	var secrets []string
-	hideArgs(cmd, args, func(secret string) string {
+	hideArgs(cmd, args, redact.Admin, func(secret string) string {
 		secrets = append(secrets, secret)
 		return spec.Hidden
 	})
@@ -52,7 +52,7 @@ func errorText(cmd *cobra.Command, args []string, err error) string {
 }
 
 // hideArgs masks the arguments, flags and labels that have a secret.
-func hideArgs(cmd *cobra.Command, args []string, mask spec.Mask) (out []string) {
+func hideArgs(cmd *cobra.Command, args []string, to redact.Audience, mask spec.Mask) (out []string) {
 	given := map[*pflag.Flag]string{} // a repeated flag may continue its line: --check exec --check PROGRAM
 	for i, a := range args {
 		name, value, _ := strings.Cut(a, "=")
@@ -67,7 +67,7 @@ func hideArgs(cmd *cobra.Command, args []string, mask spec.Mask) (out []string) 
 			a = spec.HideSource(a, mask)
 		case f == nil || value == "":
 		case f.Value.Type() == "stringToString":
-			a = head + hideLabels(value, mask)
+			a = head + hideLabels(value, to, mask)
 		default:
 			given[f] = strings.TrimSpace(given[f] + " " + value)
 			if hasSecret(f, value) || hasSecret(f, given[f]) {
@@ -80,18 +80,18 @@ func hideArgs(cmd *cobra.Command, args []string, mask spec.Mask) (out []string) 
 }
 
 // hideLabels masks KEY=VALUE,... from its first secret on, because a secret may contain commas and equals signs.
-func hideLabels(text string, mask spec.Mask) string {
+func hideLabels(text string, to redact.Audience, mask spec.Mask) string {
 	names := labelName().FindAllStringSubmatchIndex(text, -1)
 	for i, at := range names {
 		value := text[at[1]:]
 		if i+1 < len(names) {
 			value = text[at[1]:names[i+1][0]]
 		}
-		if redact.Label(text[at[2]:at[3]], value, mask) != value {
+		if to.Label(text[at[2]:at[3]], value, mask) != value {
 			return text[:at[1]] + mask(text[at[1]:])
 		}
 	}
-	if redact.LabelName(text) != text {
+	if to.LabelName(text) != text {
 		return mask(text)
 	}
 	return text
@@ -108,7 +108,7 @@ func shownArgs(cmd *cobra.Command, args []string) []string {
 	shown := args
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		line := strings.Trim(f.Value.String(), "[]") + " " + strings.Join(args, " ")
-		if hasSecret(f, line) || f.Value.Type() == "stringToString" && hideLabels(line, spec.Hide) != line {
+		if hasSecret(f, line) || f.Value.Type() == "stringToString" && hideLabels(line, redact.Admin, spec.Hide) != line {
 			shown = []string{spec.Hidden}
 		}
 	})

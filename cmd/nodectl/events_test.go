@@ -24,7 +24,8 @@ func TestCommandLineHasNoSecrets(t *testing.T) {
 		"service add a --check exec_/bin/x_SECRET":             "service add a --check …",
 		"service add a --check exec --check /x --check SECRET": "service add a --check exec --check /x --check …",
 		"service add a --check http --check-path /?k=SECRET":   "service add a --check http --check-path …",
-		"attach --label a=b,nodenet.io/ingress-usr=x,y=SECRET": "attach --label a=b,nodenet.io/ingress-usr=…",
+		"attach --label app=b,nodenet.io/usr=x,y=SECRET":       "attach --label app=b,nodenet.io/usr=…",
+		"attach --label app=db --label caddy.tls.dns=SECRET":   "attach --label app=db --label caddy.tls.dns=…",
 		"join SECRET":              "join …",
 		"name add a TXT two_words": `name add a TXT "two words"`,
 	} {

@@ -21,12 +21,12 @@ import (
 // meaning, or goes away without having been deprecated. New keys may be added at any time.
 const apiVersion = 1
 
-// shown returns what the text of a command may show of a response.
+// shown returns what the text of a command may show of a response. The daemon has removed what only admins get.
 func shown[T any](c *cli, v T) T {
 	if c.reveals {
 		return v
 	}
-	return redact.Value(v)
+	return redact.ForAdmin(v)
 }
 
 // printAnswer writes v as JSON, or calls table with a writer that aligns columns. For that it escapes the strings

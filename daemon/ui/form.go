@@ -13,11 +13,14 @@ import (
 
 // A form is a change with values that the user enters.
 type form struct {
-	Kind   string            `json:"kind"`
-	Values map[string]string `json:"values"` // by field; the page adds those of the dialog
+	Kind   string      `json:"kind"`
+	Values fieldValues `json:"values"` // the page adds those of the dialog
 
 	onLAN bool // the page is that of `nodectl ui enable`
 }
+
+// fieldValues are by field. redact.Value would take an unnamed map for labels, and hide them.
+type fieldValues map[string]string
 
 // The kinds of form.
 const (

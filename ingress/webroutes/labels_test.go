@@ -197,7 +197,7 @@ func TestSecretsInNamedAndSeveralLines(t *testing.T) {
 	for label, value := range pairs("ingress-response-header=X-A b\nSet-Cookie s3cret", "ingress-user.x=anna:s3cret",
 		"ingress-rewrite=^/a\n^/b /s3cret",
 		"ingress-request-header.x=X-A b\nX-B s3cret", "service-check-command.x=psql s3cret", "service-check-path=/?s3cret") {
-		if got := redact.Label(label, value, spec.Hide); strings.Contains(got, "s3cret") {
+		if got := redact.Anyone.Label(label, value, spec.Hide); strings.Contains(got, "s3cret") {
 			t.Errorf("%s=%s", label, got)
 		}
 	}

@@ -17,12 +17,18 @@ import (
 	"nodenet/spec"
 )
 
-// Value returns a copy of v without secrets, at any depth. v must have no cycles.
-func Value[T any](v T) T { return With(v, spec.Hide) }
+// Value returns a copy of v that Anyone may read: without secrets, at any depth. Outside of objects, it takes each
+// unnamed map[string]string for labels. v must have no cycles.
+func Value[T any](v T) T { return walked(v, walker{audience: Anyone, mask: spec.Hide}) }
 
-// With is Value with another mask.
-func With[T any](v T, mask spec.Mask) T {
-	walker{mask: mask}.walk(reflect.ValueOf(&v).Elem())
+// ForAdmin is Value for text that only an Admin gets.
+func ForAdmin[T any](v T) T { return With(v, spec.Hide) }
+
+// With is ForAdmin with another mask.
+func With[T any](v T, mask spec.Mask) T { return walked(v, walker{audience: Admin, mask: mask}) }
+
+func walked[T any](v T, w walker) T {
+	w.walk(reflect.ValueOf(&v).Elem())
 	return v
 }
 
@@ -65,6 +71,7 @@ func bySettings[T any](settings []spec.Setting[T]) func(reflect.Value, spec.Mask
 }
 
 type walker struct {
+	audience Audience
 	mask     spec.Mask
 	inObject bool // its maps are selectors, not labels
 }
@@ -97,7 +104,7 @@ func (w walker) walk(v reflect.Value) {
 		}
 	case reflect.Map:
 		if m, ok := v.Interface().(map[string]string); ok && !w.inObject {
-			v.Set(reflect.ValueOf(labels(m, w.mask)))
+			v.Set(reflect.ValueOf(w.audience.labels(m, w.mask)))
 			return
 		}
 		m := reflect.MakeMapWithSize(v.Type(), v.Len())

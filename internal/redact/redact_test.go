@@ -39,7 +39,8 @@ func TestHiddenAtAnyDepth(t *testing.T) {
 func TestOtherValuesStay(t *testing.T) {
 	for _, v := range []any{
 		[]string{}, "ssh://ann@server:22", "https://a:8443/@ann?page=2", "ann:(hidden-0a1b)",
-		map[string]string{"user": "ann", "key": "value", "cni.nodenet/conf": "a", "nodenet.io/service-check.b": "http /up"},
+		map[string]string{"app": "db", "com.docker.compose.project": "shop", "cni.nodenet/conf": "a", "flag": "",
+			"nodenet.io/service-check.b": "http /up"},
 		spec.Policy{Selector: map[string]string{"secret": "true"}},
 		spec.IngressRoute{RequestHeaders: []spec.Header{{Name: "Removed"}},
 			ResponseHeaders: []spec.Header{{Name: "X-Frame-Options", Value: "DENY"}}},
@@ -48,6 +49,29 @@ func TestOtherValuesStay(t *testing.T) {
 	} {
 		if got := Value(v); !reflect.DeepEqual(got, v) {
 			t.Errorf("%+v became %+v", v, got)
+		}
+	}
+}
+
+func TestLabelsOfOtherPrograms(t *testing.T) {
+	for _, c := range []struct{ name, value, admin string }{
+		{name: "tier", value: "front", admin: "front"},
+		{name: "caddy.tls.dns", value: "cloudflare SECRET", admin: "cloudflare SECRET"},
+		{name: "ofelia.job-exec.dump.command", value: "redis-cli -a SECRET", admin: "redis-cli -a SECRET"},
+		{name: "traefik.frontend.auth.basic", value: "ann:SECRET", admin: "ann:SECRET"},
+		{name: "app.dump", value: "SECRET", admin: "SECRET"},
+		{name: "database", value: "postgres://ann:SECRET@db", admin: "postgres://(hidden)@db"},
+		{name: "db.password", value: "SECRET", admin: spec.Hidden},
+	} {
+		e := api.Endpoint{Labels: map[string]string{c.name: c.value}}
+		if got := Value(e).Labels[c.name]; got != spec.Hidden {
+			t.Errorf("anyone reads %s=%s", c.name, got)
+		}
+		if got := ForAdmin(e).Labels[c.name]; got != c.admin {
+			t.Errorf("an admin reads %s=%s, want %s", c.name, got, c.admin)
+		}
+		if got := LabelName(c.name + ": " + c.value); got != c.name+":"+spec.Hidden {
+			t.Errorf("without its equals sign, anyone reads %s", got)
 		}
 	}
 }

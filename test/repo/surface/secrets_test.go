@@ -1,6 +1,7 @@
 package surface
 
 import (
+	"io/fs"
 	"maps"
 	"net/url"
 	"os"
@@ -16,10 +17,12 @@ import (
 )
 
 const (
-	marker     = "Zq7marker"
-	markedHash = "$2y$05$" + marker + "jklmnopqrstuvABCDEFGHIJKLMNOPQRSTUVWXYZ01234"
-	asNobody   = "setpriv --reuid 65534 --regid 65534 --clear-groups "
-	webName    = "web.default.svc.cluster.local"
+	marker = "Zq7marker"
+	// foreignMarker is in a label of another program. Only admins get it, and also in their tables.
+	foreignMarker = "Zq7foreign"
+	markedHash    = "$2y$05$" + marker + "jklmnopqrstuvABCDEFGHIJKLMNOPQRSTUVWXYZ01234"
+	asNobody      = "setpriv --reuid 65534 --regid 65534 --clear-groups "
+	webName       = "web.default.svc.cluster.local"
 )
 
 // marked plants the marker for each %, and a password hash with it for each HASH.
@@ -95,13 +98,14 @@ func (s *search) read(file string) string {
 // TestSecrets plants a marker in each kind of secret, and searches all commands, routes, pages, logs, events and
 // metrics for it. Only a peer can write invalid records: see TestInvalidRecordsShowNoSecrets in daemon/node.
 func TestSecrets(t *testing.T) {
-	s := &search{scenario.New(t), []string{marker}}
+	s := &search{scenario.New(t), []string{marker, foreignMarker}}
 	s.plant()
 	s.mistakes()
 	s.pages()
 	s.routes()
 	s.whatRootKeeps()
 	s.commands()
+	s.files()
 	s.Want(s.try("nodectl events -o json"), `--request-header`)
 	for _, n := range []*lab.Node{s.Lab.Node(1), s.Lab.Node(2)} {
 		s.Want(s.in("the log of "+n.Name, s.read(n.Log())), `audit.*lost\.example`)
@@ -143,7 +147,8 @@ func (s *search) plant() {
 		"nodenet.ingress.replace_prefix":             marked("/%"),
 		marked("nodenet.io/user: ann:%"):             "",
 		"traefik.http.middlewares.a.basicauth.users": marked("ann:{SHA}%"),
-		"database": marked("postgres://ann:%@db/shop"),
+		"database":      marked("postgres://ann:%@db/shop"),
+		"caddy.tls.dns": "cloudflare " + foreignMarker,
 	}})
 	must(t, err)
 
@@ -189,7 +194,9 @@ func (s *search) pages() {
 	base := openPage(s.Scenario)
 	all := s.in("the page", allPages(s.Scenario, base))
 	s.Want(all, `nodenet.io/ingress-user=`, `"explain":"route/a.example"`)
-	s.Reject(s.Run("node1", "curl -sSf "+base+"page?view=search&q="+marker), `"ref":`)
+	for _, guess := range []string{marker, foreignMarker} {
+		s.Reject(s.Run("node1", "curl -sSf "+base+"page?view=search&q="+guess), `"ref":`)
+	}
 }
 
 // routes reads each route as another user, and as another node.
@@ -211,6 +218,8 @@ func (s *search) whatRootKeeps() {
 		out, _ := s.Exec("node1", "nodectl "+args) // the route has no ready backend
 		s.Want(out, marker)
 	}
+	s.Until("node2", "nodectl endpoints", `caddy.tls.dns=cloudflare `+foreignMarker)
+	s.Want(s.try(asNobody+"nodectl endpoints"), `app=web,caddy.tls.dns=\(hidden\),`)
 	s.Shell("node1", "nodectl export >exported; nodectl diff -f exported")
 
 	s.File("changed", strings.ReplaceAll(marked(strings.ReplaceAll(secretObjects, "%", "%2")), "01234", "43210"))
@@ -227,6 +236,7 @@ var (
 	// notAsRoot are meant to show secrets to root, or would take away what was planted.
 	notAsRoot = regexp.MustCompile(`^(export|leave|ingress (show|trace|add|rm)|service (add|rm)|node (forget|drain)|` +
 		`secret rotate|encryption o|firewall integrate)`)
+	listsLabels = regexp.MustCompile(`^(endpoints|network show)$`)
 )
 
 // commands runs each command of the help: as another user, and as root.
@@ -244,10 +254,38 @@ func (s *search) commands() {
 			s.try(asNobody + command + " -o json")
 		}
 		if !notAsRoot.MatchString(name) {
-			s.try(command)
+			out, _ := s.Exec("node1", command)
+			if listsLabels.MatchString(name) {
+				out = strings.ReplaceAll(out, foreignMarker, "")
+			}
+			s.in(command, out)
 		}
 	}
 	for _, args := range []string{"status --all", "doctor --all", "explain a.example", "conflicts --node node2 -o json"} {
 		s.try("nodectl " + args)
+	}
+}
+
+// files checks that only root can read what the daemons store.
+func (s *search) files() {
+	for _, n := range []*lab.Node{s.Lab.Node(1), s.Lab.Node(2)} {
+		seen := 0
+		must(s.T(), filepath.WalkDir(filepath.Join(n.Dir, "state"), func(path string, d fs.DirEntry, err error) error {
+			if err != nil {
+				return err
+			}
+			info, err := d.Info()
+			if os.IsNotExist(err) {
+				return nil // a temporary file
+			}
+			if err == nil && info.Mode().Perm()&0o077 != 0 {
+				s.T().Errorf("%s has mode %v", path, info.Mode())
+			}
+			seen++
+			return err
+		}))
+		if seen < 5 {
+			s.T().Errorf("the state directory of %s has only %d files", n.Name, seen)
+		}
 	}
 }
