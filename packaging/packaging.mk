@@ -35,6 +35,7 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	install -D -m 644 packaging/systemd/10-nodenet.network $(DESTDIR)$(PREFIX)/lib/systemd/network/10-nodenet.network
 	install -D -m 644 packaging/Nodefile $(DESTDIR)$(PREFIX)/share/nodenet/Nodefile
 	$(call configuration,packaging/Nodefile,nodenet/Nodefile)
+	[ -n "$(DESTDIR)" ] || chmod o= $(SYSCONF)/nodenet # the Nodefile may hold passwords
 	$(call configuration,packaging/systemd/networkd.conf,systemd/networkd.conf.d/nodenet.conf)
 	$(call configuration,packaging/networkmanager/nodenet.conf,NetworkManager/conf.d/nodenet.conf)
 	$(call configuration,packaging/iproute2/nodenet.conf,iproute2/rt_protos.d/nodenet.conf)

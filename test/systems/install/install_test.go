@@ -44,6 +44,7 @@ func TestSystemTarball(t *testing.T) {
 	c.Run("test -x /usr/lib/netavark/nodenet")
 
 	c.Run(defaults + "cmp /etc/nodenet/Nodefile /etc/nodenet/Nodefile.example; ip route show proto nodenet; systemctl reload nodenet")
+	c.Run("runuser -u nobody -- test ! -r /etc/nodenet/Nodefile")
 
 	c.Run("mv /etc/nodenet /srv; ln -s /srv/nodenet /etc/nodenet")
 	for _, file := range settings {

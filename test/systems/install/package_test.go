@@ -68,7 +68,8 @@ func (c *container) roles() {
 	c.Run(`useradd -G nodenet-workloads ann; useradd bob
 		touch /run/ann; unshare --net=/run/ann true
 		runuser -u ann -- nodectl attach --netns /run/ann --name ann
-		runuser -u bob -- nodectl endpoints | grep -q '^ann'`)
+		runuser -u bob -- nodectl endpoints | grep -q '^ann'
+		runuser -u bob -- test ! -r /etc/nodenet/Nodefile`)
 	for _, cmd := range []string{"ann -- nodectl service add x --port 80", "bob -- nodectl detach ann"} {
 		if out, err := c.Try("runuser -u " + cmd); err == nil || !strings.Contains(out, "not allowed") && !strings.Contains(out, "read-only") {
 			c.t.Errorf("%s: %v: %s", cmd, err, out)
