@@ -114,6 +114,16 @@ type Cluster struct {
 	// ChosenRanges are those of the Config that come from the cluster, and not from the Nodefile.
 	ChosenRanges Ranges     `json:"chosenRanges,omitzero"`
 	AutoRanges   AutoRanges `json:"autoRanges,omitzero"`
+	// SecretWritten is set if the Nodefile has `secret FILE`, even with the default path.
+	SecretWritten bool `json:"-"`
+}
+
+// OwnSecret returns the secret file that the operator has named, which nodenet never deletes; empty: there is none.
+func (c *Cluster) OwnSecret() string {
+	if c.SecretWritten {
+		return c.Secret
+	}
+	return ""
 }
 
 // Server is a DNS server block: its zones with scheme and port as written,

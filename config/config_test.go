@@ -40,6 +40,7 @@ var same = cmp.Options{
 	cmpopts.IgnoreFields(Config{}, "Notices"),
 	cmpopts.IgnoreFields(Config{}, "File"),
 	cmpopts.IgnoreTypes(AutoRanges{}), // a printed range is a written one
+	cmpopts.IgnoreFields(Cluster{}, "SecretWritten"),
 	cmpopts.EquateEmpty(),
 	cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 	cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),

@@ -26,6 +26,7 @@ func (p *parser) defaults() {
 	c.Node.StateDir = cmp.Or(c.Node.StateDir, DefaultStateDir)
 	c.Node.Socket = cmp.Or(c.Node.Socket, DefaultSocket)
 	c.Cluster.Name = cmp.Or(c.Cluster.Name, DefaultCluster)
+	c.Cluster.SecretWritten = c.Cluster.Secret != ""
 	c.Cluster.Secret = cmp.Or(c.Cluster.Secret, filepath.Join(c.Node.StateDir, "cluster.secret"))
 	if p.env.Ports != nil {
 		c.Cluster.Chosen = p.env.Ports(c.Node.StateDir)

@@ -17,7 +17,10 @@ func (c *cli) leaveCmd() *cobra.Command {
 		Short: "Leave the cluster permanently",
 		Long: `Leave the cluster permanently: the node transfers its address ranges to another node,
 and its names, routes and backends are removed everywhere. To restart a node, just
-stop and start its daemon.`,
+stop and start its daemon.
+
+The node deletes its copies of the cluster secret. A file that the Nodefile names with
+"secret FILE" stays: delete it yourself.`,
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "really leave")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (none api.Empty, err error) {

@@ -47,6 +47,10 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 			return nil, fmt.Errorf("the daemon is running on %s: stop it first (systemctl stop nodenet)", dir)
 		}
 	}
+	var errFiles error
+	if cfg != nil { // only the Nodefile tells which secret file is the operator's
+		errFiles = putAway(cfg)
+	}
 	names, errNames := docker.CleanupNames(ctx, socket) // while their fallback still works
 	if o.Disconnect {
 		disconnected, err := docker.Disconnect(ctx, socket)
@@ -72,7 +76,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	networks, err4 := docker.Cleanup(ctx, socket)
 	resolver, err5 := format1.RemoveResolverAddr()
 	return slices.Concat(names, routes, entry, rules, answers, links, networks, resolver, left, lans),
-		errors.Join(errNames, errRoutes, errEntry, err0, err1, err2, err3, err4, err5, errLANs)
+		errors.Join(errFiles, errNames, errRoutes, errEntry, err0, err1, err2, err3, err4, err5, errLANs)
 }
 
 // keepLANsApart returns the IP versions whose LANs stay apart without nodenet's own tables.

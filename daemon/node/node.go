@@ -40,10 +40,12 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/control"
 	"nodenet/internal/controller"
+	"nodenet/internal/redact"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/internal/upgrade/format1"
 	"nodenet/ipam"
+	"nodenet/spec"
 )
 
 // Options are the files and the surroundings of a node. Zero fields take the values of
@@ -142,13 +144,16 @@ func noteStop(socket string, reason error) error {
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(api.StoppedFile(socket), []byte(reason.Error()+"\n"), 0o644)
+	return os.WriteFile(api.StoppedFile(socket), []byte(redact.Text(reason.Error(), spec.Hide)+"\n"), 0o644)
 }
 
 func (n *Node) openAll() (err error) {
 	n.lastWrite = lastWrite(n.dir)
 	if n.lock, err = statedir.Open(n.dir); err != nil {
 		return err
+	}
+	if err := putAway(n.Config); err != nil { // after a crash in `leave`, and after earlier releases
+		n.Log.Error("files of a former cluster not removed", "err", err)
 	}
 	if err := statedir.Left(n.dir); err != nil {
 		return err
@@ -326,8 +331,11 @@ func (n *Node) run(ctx context.Context) error {
 		if _, err := quitWebEntry(context.Background(), n.dir); err != nil {
 			n.Log.Error("the ingress still has the routes of the former cluster", "err", err)
 		}
-		if err := statedir.PutAway(n.dir); err != nil {
-			n.Log.Error("files of the former cluster stay until the next join", "err", err)
+		if err := putAway(n.Config); err != nil {
+			n.Log.Error("files of a former cluster not removed", "err", err)
+		}
+		if own := n.Config.Cluster.OwnSecret(); own != "" {
+			n.Log.Warn("the Nodefile's secret file still admits a reader to the cluster: delete it", "file", own)
 		}
 	case err != nil:
 		n.noteStop(err)

@@ -272,7 +272,12 @@ func prepare(o Options) (*config.Config, error) {
 	if err := os.MkdirAll(cfg.Node.StateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w", err)
 	}
-	return cfg, errors.Join(statedir.PutAway(cfg.Node.StateDir), statedir.ForgetFormerCluster(cfg.Node.StateDir))
+	return cfg, errors.Join(putAway(cfg), statedir.ForgetFormerCluster(cfg.Node.StateDir))
+}
+
+// putAway clears the state directory of clusters that the node has left.
+func putAway(cfg *config.Config) error {
+	return statedir.PutAway(cfg.Node.StateDir, cfg.Cluster.OwnSecret())
 }
 
 func membership(cfg *config.Config, c *identity.Cluster) *Membership {

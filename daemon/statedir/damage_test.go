@@ -169,7 +169,7 @@ func TestWhatTheCopyRevives(t *testing.T) {
 		}, 0, "an older release"},
 		"the operator starts over": {func(d *directory) { remove(d, tablesFile, clusterFile) }, 0, ""},
 		"leave": {func(d *directory) {
-			d.must(errors.Join(NoteLeaving(d.dir), PutAway(d.dir), writeMark(d.dir, clusterFile, "{}")))
+			d.must(errors.Join(NoteLeaving(d.dir), PutAway(d.dir, ""), writeMark(d.dir, clusterFile, "{}")))
 		}, 0, ""},
 		"an older release joined another cluster": {func(d *directory) {
 			remove(d, tablesFile)

@@ -79,10 +79,13 @@ func noteIncident(dir string, in Incident) error {
 	return atomicfile.Write(filepath.Join(dir, incidentsFile), b, 0o600)
 }
 
+// damagedSuffix and a number end the name of a damaged file.
+const damagedSuffix = ".corrupt-"
+
 // asideName returns an unused name for a damaged file.
 func asideName(dir, file string) string {
 	for n := time.Now().Unix(); ; n++ {
-		if name := fmt.Sprintf("%s.corrupt-%d", file, n); !exists(dir, name) {
+		if name := fmt.Sprintf("%s%s%d", file, damagedSuffix, n); !exists(dir, name) {
 			return name
 		}
 	}

@@ -44,11 +44,11 @@ func GiveWay(dir string, c *identity.Cluster, log *slog.Logger) error {
 		return fmt.Errorf("this node already belongs to cluster %s (%s), and has workloads in it: while the daemon runs, "+
 			"remove those that `nodectl endpoints` lists", c.Name, c.ID)
 	}
-	files := clusterFiles
+	files := slices.Concat(secretFiles, clusterFiles)
 	secret, err1 := identity.ReadSecret(filepath.Join(dir, secretFile))
 	if ring, err2 := identity.LoadKeyring(dir); err1 == nil && err2 == nil && !bytes.Equal(secret, ring.Primary) {
 		// The operator has put the other cluster's secret there already.
-		files = slices.DeleteFunc(slices.Clone(files), func(f string) bool { return f == secretFile })
+		files = slices.DeleteFunc(files, func(f string) bool { return f == secretFile })
 	}
 	return putAway(dir, files)
 }

@@ -138,12 +138,9 @@ func ForgetLeaving(dir string) error { return removeMark(dir, leftFile) }
 const (
 	clusterFile = "cluster.json"
 	secretFile  = "cluster.secret"
+	keyringFile = "keyring.json"
+	tokensFile  = "tokens.json"
 )
-
-// clusterFiles belong to a membership. A secret in another directory was put there by
-// the operator. The copies come first, so that an interrupted putAway leaves none without its original.
-var clusterFiles = []string{copyFile, filesCopy, incidentsFile, clusterFile, secretFile, "keyring.json", "tokens.json",
-	tablesFile, EventsFile, LoginsFile}
 
 // LoginsFile has the authentication services that routes from labels have chosen.
 const LoginsFile = "logins.json"
@@ -156,28 +153,6 @@ const DNSStatsDir = "dns-stats"
 
 // SeenFile has the machines that the node has observed on its LANs.
 const SeenFile = "seen.cbor"
-
-// PutAway renames the files of a cluster that the node has left. Without the mark of
-// that it does nothing. The daemon must have ended: while it runs it keeps its peers'
-// addresses up to date in cluster.json.
-func PutAway(dir string) error {
-	if Left(dir) == nil {
-		return nil
-	}
-	// Without a daemon, the query log and the observed machines would never expire.
-	return errors.Join(putAway(dir, clusterFiles), os.RemoveAll(filepath.Join(dir, DNSStatsDir)),
-		os.RemoveAll(filepath.Join(dir, SeenFile)))
-}
-
-func putAway(dir string, files []string) error {
-	suffix := ".left-" + strconv.FormatInt(time.Now().Unix(), 10)
-	for _, f := range files {
-		if err := rename(dir, f, f+suffix); err != nil {
-			return fmt.Errorf("put away %s: %w", f, err)
-		}
-	}
-	return nil
-}
 
 // MinEpoch is above every epoch that this node is known to have used, also before its
 // tables were restored or other nodes forgot it.

@@ -137,5 +137,5 @@ func ForgetFormerCluster(dir string) error {
 	if exists(dir, clusterFile) || exists(dir, tablesFile) {
 		return nil
 	}
-	return putAway(dir, []string{copyFile, filesCopy, incidentsFile})
+	return errors.Join(erase(dir, filesCopy), putAway(dir, []string{copyFile, incidentsFile}))
 }
