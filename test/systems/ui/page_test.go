@@ -79,7 +79,7 @@ func serve(s *scenario.Scenario, flags string) (url string) {
 func TestSystemPage(t *testing.T) {
 	const markup = "<img/src=x>"
 	s := scenario.Up(t, lab.Options{})
-	web1 := s.Workload(1, "web1", "--namespace shop --label app=web --label note="+markup)
+	web1 := s.Workload(1, "web1", "--namespace shop --label app=web --label k8s-app="+markup)
 	web1.Serve(80)
 	s.Workload(2, "web2", "--namespace shop --label app=web").Serve(80)
 	s.Run("node1", "nodectl network add vms --dhcp")
