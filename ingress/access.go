@@ -63,8 +63,12 @@ func (x *exchange) relaysOutsider(r *http.Request) bool {
 	return false
 }
 
-// evaded returns a protected route that a request has missed only by the spelling of its path, or nil.
+// evaded returns a protected route that a request has missed only by the spelling of its path, or because that route
+// is absent. It is nil if there is none.
 func (t *table) evaded(found *route, host, path string) *route {
+	if absent := found.absentFor(host, path); absent != nil {
+		return absent
+	}
 	var loose string
 	passed := false // found has conditions that the path meets only by its spelling
 	for _, routes := range t.routesOf(host) {
@@ -111,6 +115,9 @@ func loosely(p string) string {
 
 // allows reports whether a client may use the route.
 func (r *route) allows(client netip.Addr) bool {
+	if !r.inSources(client) {
+		return false
+	}
 	if r.devices.Contains(client) && !r.trusted.Contains(client) {
 		return r.allowsDevice(client)
 	}
@@ -127,13 +134,16 @@ func (r *route) refusesMasqueraded(c *client) bool {
 }
 
 // guardedFrom reports whether a route may refuse clients of another one.
-func (r *route) guardedFrom(o *route) bool { return r.Protected() || r.Private && !o.Private }
+func (r *route) guardedFrom(o *route) bool {
+	return r.Protected() || r.Private && !o.Private || len(r.sources) > 0 && !slices.Equal(r.sources, o.sources)
+}
 
 // Admitting returns the routes of a plan that accept a client's address.
 func (p *Plan) Admitting(client netip.Addr) (routes []*spec.IngressRoute) {
 	trusted := access.Set(p.Trusted)
 	for _, r := range p.Routes {
-		if (&route{IngressRoute: r.IngressRoute, trusted: trusted, devices: p.Devices}).allows(client) {
+		judge := route{IngressRoute: r.IngressRoute, sources: r.Sources, trusted: trusted, devices: p.Devices}
+		if judge.allows(client) {
 			routes = append(routes, r.IngressRoute)
 		}
 	}

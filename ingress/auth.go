@@ -140,12 +140,10 @@ func (x *exchange) authRequest(r *http.Request) *http.Request {
 	return &http.Request{Method: http.MethodGet, Host: r.Host, Header: h, URL: &url.URL{Path: path, RawQuery: query}}
 }
 
-// apply puts the headers with these names in the place of the client's own. Those that the authentication service has
-// not sent are removed.
-func (g grant) apply(to *http.Request, names []string) {
+// apply sets the headers with these names that the authentication service has sent.
+func (g grant) apply(to http.Header, names []string) {
 	for _, name := range names {
-		setAlone(to.Header, name, http.Header(g).Values(name))
-		setAlone(to.Trailer, name, nil)
+		setAlone(to, name, http.Header(g).Values(name))
 	}
 }
 
@@ -156,12 +154,9 @@ func (g grant) renew(answer http.Header) {
 	}
 }
 
-// setAlone sets a header, and removes those that CGI takes for the same: it turns hyphens into underscores.
+// setAlone sets a header, and removes its other spellings.
 func setAlone(h http.Header, name string, values []string) {
-	plain := strings.ReplaceAll(name, "_", "-")
-	maps.DeleteFunc(h, func(other string, _ []string) bool {
-		return len(other) == len(plain) && strings.EqualFold(strings.ReplaceAll(other, "_", "-"), plain)
-	})
+	maps.DeleteFunc(h, func(other string, _ []string) bool { return sameHeader(name, other) })
 	if len(values) > 0 {
 		h[http.CanonicalHeaderKey(name)] = values
 	}

@@ -32,7 +32,7 @@ func (r *route) allowsDevice(a netip.Addr) bool {
 func (x *exchange) admitted() bool {
 	r, a := x.route, x.caller.addr
 	if x.caller.proxied && r.devices.Contains(a) {
-		return len(r.Clients) == 0 || within(r.Clients, a)
+		return r.inSources(a) && (len(r.Clients) == 0 || within(r.Clients, a))
 	}
 	return r.allows(a) && !r.refusesMasqueraded(x.caller.conn)
 }

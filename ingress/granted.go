@@ -60,8 +60,9 @@ func (g *granted) recheck(t *table) {
 
 // check is recheck for one. If the route has ended, its last settings count. The caller holds g.mu.
 func (g *granted) check(use *deviceUse, t *table) {
-	declared := cmp.Or(t.counterpart(use.route), use.route).IngressRoute
-	now := route{IngressRoute: declared, trusted: access.Set(t.plan.Trusted), devices: use.route.devices}
+	declared := cmp.Or(t.counterpart(use.route), use.route)
+	now := route{IngressRoute: declared.IngressRoute, sources: declared.sources, trusted: access.Set(t.plan.Trusted),
+		devices: use.route.devices}
 	if slices.Contains(t.plan.Granted, use.device) && now.allows(use.device) {
 		return
 	}

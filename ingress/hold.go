@@ -84,11 +84,11 @@ func (x *exchange) follow(t *table) error {
 		return nil
 	case now == nil || !t.has(was):
 		return errRouteEnded
-	case !now.declaredAs(was):
+	case !now.declaredAs(was), now.reservesMore(was), now.absentFor(x.host, x.path) != nil:
 		return errRerouted
 	}
 	x.route = now
-	if !x.admitted() { // the trusted clients have changed
+	if !x.admitted() { // the trusted clients or the sources have changed
 		x.route = was
 		return errRerouted
 	}

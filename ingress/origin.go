@@ -3,7 +3,6 @@ package ingress
 import (
 	"net/http"
 	"strconv"
-	"strings"
 )
 
 // name adds the headers that tell a backend who the client is, and which host it has asked for.
@@ -20,18 +19,16 @@ func (c caller) name(host string, to http.Header) {
 	}
 }
 
-// isForwarding reports whether a header tells a backend who the client is, or what it has asked for.
-// What a client writes there is not passed on, nor what some servers take for the same
-// (CGI turns hyphens into underscores).
+// forwarding are the names for isForwarding that do not begin with X-Forwarded-. Some frameworks take the last two for
+// the path (CVE-2018-14773).
+var forwarding = []string{"Forwarded", "X-Real-IP", "X-Original-URL", "X-Rewrite-URL"}
+
+// isForwarding reports whether a header, in any spelling, tells a backend who the client is, or what it has asked for.
+// What a client writes there is not passed on.
 func isForwarding(name string) bool {
 	if first := name[0] | 0x20; first != 'x' && first != 'f' { // most headers are of no interest
 		return false
 	}
-	switch name = strings.ReplaceAll(strings.ToLower(name), "_", "-"); name {
-	case "forwarded", "x-real-ip":
-		return true
-	case "x-original-url", "x-rewrite-url": // some frameworks take them for the path (CVE-2018-14773)
-		return true
-	}
-	return strings.HasPrefix(name, "x-forwarded-")
+	const prefix = "X-Forwarded-"
+	return hasHeader(forwarding, name) || len(name) >= len(prefix) && sameHeader(name[:len(prefix)], prefix)
 }

@@ -108,13 +108,14 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, nil
 	}
 	c.known.Store(true)
-	r := s.table.Load().passed(strings.ToLower(h.ServerName))
+	host := strings.ToLower(h.ServerName)
+	r := s.table.Load().passed(host)
 	if r == nil {
 		c.first = nil
 		return nil, nil
 	}
 	client := c.RemoteAddr().String()
-	allowed := r.allows(clientOf(client)) && !r.refusesMasqueraded(c.client)
+	allowed := r.passes(host, clientOf(client), c.client)
 	if r.Log {
 		s.log.Info("connection", "client", client, "host", h.ServerName, "route", r.key, "allowed", allowed)
 	}
@@ -125,8 +126,13 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, err
 	}
 	c.taken.Store(true)
-	go s.tunnel(c, r, strings.ToLower(h.ServerName))
+	go s.tunnel(c, r, host)
 	return nil, errPassed
+}
+
+// passes reports whether a route with pass_through takes a client's connection for a host name.
+func (r *route) passes(host string, addr netip.Addr, conn *client) bool {
+	return r.allows(addr) && !r.refusesMasqueraded(conn) && r.absentFor(host, "/") == nil
 }
 
 // tunnel connects a client with a backend.
@@ -173,7 +179,7 @@ func (x *exchange) connect(ctx context.Context) (to net.Conn, err error) {
 			return to, err
 		}
 		next := x.wait.table.find(x.host, x.path)
-		if !next.PassThrough || !next.allows(x.caller.addr) || next.refusesMasqueraded(x.caller.conn) {
+		if !next.PassThrough || !next.passes(x.host, x.caller.addr, x.caller.conn) {
 			return nil, err
 		}
 		x.route, x.tried = next, nil

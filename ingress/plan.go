@@ -42,8 +42,11 @@ type Route struct {
 	Auth        Target   // of forward_auth
 	Authorities [][]byte // the certificates of backend_ca, in DER
 	Fault       string   // of the route's settings on this node, for its status
-	// IgnoresSource is set if the service has `source`, and the route no access rule of its own.
-	IgnoresSource bool
+
+	Sources []netip.Prefix // see the function Sources
+	Vouched []string       // the headers of auth_header that its backends get by any route
+	// Absent are the host names, paths and conditions of protected routes that are not in force. It refuses their requests.
+	Absent []*spec.IngressRoute
 }
 
 // Target is where the requests for a service go.
@@ -105,9 +108,13 @@ func (p *Planner) Plan(v *state.View) *Plan {
 		known := p.files
 		p.plan, p.services, p.files = &Plan{}, map[string]bool{}, caFiles{}
 		p.policed = nil
+		absent := newAbsences(v)
 		for _, r := range v.Ingress {
-			p.plan.Routes = append(p.plan.Routes, p.route(v, r, known))
+			planned := p.route(v, r, known)
+			absent.close(&planned)
+			p.plan.Routes = append(p.plan.Routes, planned)
 		}
+		shareVouched(v, p.plan.Routes)
 		p.clients = nil
 		if p.Trust != nil && slices.ContainsFunc(v.Ingress, v.Trust.Private) {
 			p.clients = p.Trust(v)
@@ -151,7 +158,7 @@ func (p *Planner) touches(v *state.View, c *state.Changes) bool {
 	concerns := func(s *state.ServiceView) bool { return s != nil && (p.services[s.Key()] || atOwnAddress(v, s)) }
 	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.InNodes(state.NodeRest) || c.Trust || c.Devices || c.Networks ||
 		p.plan.Devices != v.DeviceRange || p.policed.touchedBy(c) ||
-		slices.ContainsFunc(c.Endpoints, relabelled) ||
+		slices.ContainsFunc(c.Endpoints, relabelled) || c.Conflicts && !slices.Equal(v.Invalid, p.last.Invalid) ||
 		slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 			return concerns(s.Old) || concerns(s.New)
 		}))

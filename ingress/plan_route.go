@@ -19,8 +19,10 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 		return out
 	}
 	out.Target = p.resolve(v, r)
-	if s := v.Service(spec.KeyOf(r.Service)); s != nil && len(s.Sources) > 0 && !out.Private && !r.Protected() {
-		out.IgnoresSource = true
+	out.Vouched = withHeaders(nil, r.AuthHeaders)
+	out.Sources = Sources(v, r)
+	if list, open := allowlist(r.Clients, out.Sources); !open && len(list) == 0 {
+		out.Fault = whyNobody(r)
 	}
 	if r.BackendCA != "" {
 		f, done := p.files[r.BackendCA]
@@ -49,21 +51,13 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 	return out
 }
 
-var (
-	routeInvalid       = health.Failure("route-invalid")
-	routeIgnoresSource = health.Warning("route-ignores-source")
-)
+var routeInvalid = health.Failure("route-invalid")
 
 // report adds the faults of routes to a status.
 func (p *Plan) report(st *health.Report) {
 	for _, r := range p.Routes {
 		if r.Fault != "" {
 			st.Add(routeInvalid, r.Key(), "route "+r.Key()+": "+r.Fault, "")
-		}
-		if r.IgnoresSource {
-			st.Add(routeIgnoresSource, r.Key(), "route "+r.Key()+" serves all clients: `source` of service "+r.Service+
-				" limits only its node ports and external addresses",
-				"give the route `client PREFIX...`; `client 0.0.0.0/0 ::/0` keeps it open")
 		}
 	}
 }
@@ -76,7 +70,10 @@ func mayAsk(v *state.View, r *spec.IngressRoute) bool {
 		return true
 	}
 	want := r.ForwardAuth.Route()
-	hidden := func(o *spec.IngressRoute) bool { return v.Trust.Private(o) && !v.Trust.Private(r) }
+	clients, _ := allowlist(r.Clients, Sources(v, r))
+	hidden := func(o *spec.IngressRoute) bool {
+		return v.Trust.Private(o) && !v.Trust.Private(r) || !listsNoMore(clients, Sources(v, o))
+	}
 	return slices.ContainsFunc(v.Ingress, func(o *spec.IngressRoute) bool {
 		if o.Source != spec.FromLabel && o.Authenticated() {
 			if named := o.ForwardAuth.Route(); named.Path == want.Path && samePort(v, named, want) {

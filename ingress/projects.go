@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -11,8 +12,8 @@ import (
 // Compose projects share a service if their labels give it the same name, and `web` is a common one. Each project
 // protects its own routes, so a route from labels must not reach the containers behind another project's routes.
 
-// labelProject is set by Docker Compose and podman-compose. Containers without it count as one project.
-const labelProject = "com.docker.compose.project"
+// LabelProject is set by Docker Compose and podman-compose. Containers without it count as one project.
+const LabelProject = "com.docker.compose.project"
 
 // Backends returns the service of a route with only the backends that the route may reach, or nil if there is no such
 // service. foreign are the projects of the other backends, sorted.
@@ -26,7 +27,7 @@ func Backends(v *state.View, r *spec.IngressRoute) (s *state.ServiceView, foreig
 	}
 	labels := func(b *state.BackendOf) (project, routes string) {
 		if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
-			return e.Labels[labelProject], labelledRoutes(e.Labels)
+			return e.Labels[LabelProject], labelledRoutes(e.Labels)
 		}
 		return "", ""
 	}
@@ -78,6 +79,11 @@ func Declares(label, key string) bool {
 	return false
 }
 
+// DeclaredBy reports whether any ingress label of a workload names the route with a key.
+func DeclaredBy(labels map[string]string, key string) bool {
+	return Declares(labelledRoutes(labels), key)
+}
+
 // LabelledRoute parses one route of an ingress label. A container's labels cannot be edited, so /api/* is corrected,
 // not refused.
 func LabelledRoute(text string) (spec.IngressRoute, error) {
@@ -88,8 +94,28 @@ func LabelledRoute(text string) (spec.IngressRoute, error) {
 	return r, err
 }
 
-// relabelled reports whether a change of an endpoint may change Backends although its service stays the same.
+// ReadLabelSettings gives a route the settings of the labels that end in a suffix. It reads on after an error, and
+// returns the first.
+func ReadLabelSettings(labels map[string]string, suffix string, r *spec.IngressRoute) (first error) {
+	for label, setting := range spec.Labels(state.LabelIngress, spec.IngressSettings) {
+		value, ok := labels[label+suffix]
+		if !ok {
+			continue
+		}
+		if err := setting.SetText(r, value); err != nil && first == nil {
+			first = fmt.Errorf("label %s: %w", label+suffix, err)
+		}
+	}
+	return first
+}
+
+// relabelled reports whether a change of an endpoint may change Backends or the absent routes, although its service
+// stays the same.
 func relabelled(x state.Change[state.EndpointView]) bool {
-	return x.Old != nil && x.New != nil && (x.Old.Labels[labelProject] != x.New.Labels[labelProject] ||
-		labelledRoutes(x.Old.Labels) != labelledRoutes(x.New.Labels))
+	if x.Old == nil || x.New == nil {
+		return false
+	}
+	was, is := x.Old.Labels, x.New.Labels
+	return was[LabelProject] != is[LabelProject] || labelledRoutes(was) != labelledRoutes(is) ||
+		was[state.LabelIngressClosed] != is[state.LabelIngressClosed]
 }

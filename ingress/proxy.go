@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -217,11 +216,10 @@ func (x *exchange) note(r *http.Request) {
 // rewrite changes the request that the backend gets.
 func (x *exchange) rewrite(in, out *http.Request) {
 	out.URL.Scheme = "http"
-	for _, h := range [...]http.Header{out.Header, out.Trailer} {
-		maps.DeleteFunc(h, func(name string, _ []string) bool { return isForwarding(name) })
-	}
+	x.route.dropReserved(out.Header)
+	x.route.dropReserved(out.Trailer)
 	x.caller.name(in.Host, out.Header)
-	x.grant.apply(out, x.route.AuthHeaders)
+	x.grant.apply(out.Header, x.route.AuthHeaders)
 	if x.route.StripPrefix && x.route.Path != "/" {
 		out.Header.Set("X-Forwarded-Prefix", x.route.Path)
 	}

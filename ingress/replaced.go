@@ -68,7 +68,7 @@ func (r *route) asGone(now time.Time) *route {
 	if r.gone {
 		return r
 	}
-	gone := newRoute(Route{IngressRoute: r.IngressRoute, Target: Target{Why: whyGone}})
+	gone := newRoute(Route{IngressRoute: r.IngressRoute, Target: Target{Why: whyGone}, Sources: r.sources})
 	gone.trusted, gone.devices = r.trusted, r.devices
 	gone.gone, gone.holdUntil = true, now.Add(holdFor)
 	return gone

@@ -161,6 +161,9 @@ func (r *route) exposesDots(path string) bool {
 
 // sharesWithProtected reports whether another route of a host is protected, and has a route's service or a backend of it.
 func (t *table) sharesWithProtected(host string, r *route) bool {
+	if len(r.absent) > 0 {
+		return true
+	}
 	shared := func(b backend) bool {
 		return slices.ContainsFunc(r.backends, func(own backend) bool { return own.addr == b.addr })
 	}

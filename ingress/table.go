@@ -47,6 +47,10 @@ type route struct {
 	regexps  *regexps // nil: it has none
 	ofAuth   bool     // it is the auth of another route, and in no table
 
+	sources  []netip.Prefix // see Route
+	absent   []*route       // see Route
+	reserved []string       // headers that its clients cannot set
+
 	workloads, draining bool             // see Target
 	byClient            bool             // see Target
 	affinity            time.Duration    // see Target
@@ -77,6 +81,9 @@ func newRoute(p Route) *route {
 	out.byClient = p.ByClient
 	out.affinity = p.Affinity
 	out.regexps = compileRegexps(p.IngressRoute)
+	out.sources = p.Sources
+	out.absent = newAbsent(p)
+	out.reserved = reservedHeaders(p)
 	to := out
 	for i, group := range p.Backends {
 		if i > 0 {

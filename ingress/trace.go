@@ -41,7 +41,12 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 			len(t.hosts[host]))}, nil
 	}
 	out := &api.IngressTrace{URL: u.String(), Route: r.Key(), Service: r.To(), Problem: r.why,
-		Backends: []netip.AddrPort{}, Private: r.Private, Clients: r.Clients, MaxUploadMB: r.MaxUploadMB}
+		Backends: []netip.AddrPort{}, Private: r.Private, MaxUploadMB: r.MaxUploadMB}
+	clients, open := allowlist(r.Clients, r.sources)
+	out.Clients = clients
+	if !open && len(clients) == 0 {
+		out.Problem = "refused: " + whyNobody(r.IngressRoute)
+	}
 	for _, user := range r.Users {
 		name, _, _ := strings.Cut(user, ":")
 		out.Users = append(out.Users, name)
@@ -71,7 +76,12 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	if r.Conditional() {
 		out.Why += ", and the request meets its conditions"
 	}
-	if e := cmp.Or(t.evaded(r, host, path), t.evadedByEscape(r, host, u)); e != nil && !r.PassThrough {
+	if len(r.sources) > 0 {
+		out.Why += "; `source` of its service limits the clients"
+	}
+	if absent := r.absentFor(host, path); absent != nil {
+		out.Problem = whyAbsent(absent.key)
+	} else if e := cmp.Or(t.evaded(r, host, path), t.evadedByEscape(r, host, u)); e != nil && !r.PassThrough {
 		out.Problem = "refused: a backend may take the path for that of the protected route " + e.key
 	}
 	if r.auth != nil {

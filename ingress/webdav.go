@@ -132,5 +132,5 @@ func (r *route) pathOfClient(path string) (string, bool) {
 // protectedAs reports whether two routes let the same clients in.
 func (r *route) protectedAs(o *route) bool {
 	return slices.Equal(r.Clients, o.Clients) && slices.Equal(r.Users, o.Users) && r.ForwardAuth == o.ForwardAuth &&
-		r.Private == o.Private
+		r.Private == o.Private && slices.Equal(r.sources, o.sources)
 }

@@ -99,6 +99,7 @@ func (n *Node) list() []part {
 		{name: "lan dns", status: ifAny(n.lans.Status)},
 		{name: "router dns", run: n.bypass.Run, status: ofView(n.bypass.Status)},
 		{name: "ingress labels", run: n.webRoutes.RunLabels, status: ifAny(n.webRoutes.LoginsStatus)},
+		{name: "kept routes", status: ifAny(n.webRoutes.KeptStatus)},
 		{name: "traefik", status: ifAny(n.docker.TraefikStatus)},
 		{name: "projects", status: ofView(webroutes.ClashStatus)},
 		{name: "certificates", run: n.certs.Run, status: ifAny(n.certs.Status)},

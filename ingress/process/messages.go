@@ -102,9 +102,10 @@ func decodePlan(data []byte) (*ingress.Plan, error) {
 		plan.Routes[i] = ingress.Route{
 			IngressRoute: &spec.IngressRoute{Host: r.Host, Path: r.Path, Exact: r.Exact, Service: r.Service,
 				Source: r.Source, Certificate: r.Certificate, CertificateKey: r.CertificateKey,
-				Name: r.Name, MatchHost: r.MatchHost, MatchPath: r.MatchPath,
-				PassThrough: r.PassThrough, Clients: r.Clients, Users: r.Users, ForwardAuth: r.ForwardAuth},
-			Target: ingress.Target{Why: "the route has a new setting, and waits until the ingress has restarted"},
+				Name: r.Name, MatchHost: r.MatchHost, MatchPath: r.MatchPath, StringPrefix: r.StringPrefix,
+				PassThrough: r.PassThrough, Private: r.Private, Clients: r.Clients, Users: r.Users, ForwardAuth: r.ForwardAuth},
+			Target:  ingress.Target{Why: "the route has a new setting, and waits until the ingress has restarted"},
+			Sources: r.Sources,
 		}
 	}
 	return &plan, nil

@@ -21,7 +21,7 @@ func TestPlanOfLaterRelease(t *testing.T) {
 	backends := [][]named{{{"Addr": netip.MustParseAddrPort("10.0.0.1:80"), "Weight": 2}}}
 	data, err := cbor.Marshal(named{"Later": 1, "Routes": []named{
 		{"Declared": map[int]any{1: "a.test", 2: "/"}, "Backends": backends, "Later": 1},
-		{"Declared": map[int]any{1: "b.test", 2: "/admin", 999: "restriction"}, "Backends": backends},
+		{"Declared": map[int]any{1: "b.test", 2: "/admin", 35: true, 37: true, 999: "restriction"}, "Backends": backends},
 	}})
 	must(t, err)
 	p, err := decodePlan(data)
@@ -29,7 +29,7 @@ func TestPlanOfLaterRelease(t *testing.T) {
 	if r := p.Routes[0]; r.Host != "a.test" || len(r.Backends) != 1 || r.Backends[0][0].Weight != 2 || r.Backends[0][0].Addr.Port() != 80 {
 		t.Errorf("known route: %+v", r)
 	}
-	if r := p.Routes[1]; r.Key() != "b.test/admin" || len(r.Backends) != 0 || r.Why == "" {
+	if r := p.Routes[1]; r.Key() != "b.test/admin" || len(r.Backends) != 0 || r.Why == "" || !r.Private || !r.StringPrefix {
 		t.Errorf("route with a new setting: %+v", r)
 	}
 }

@@ -34,6 +34,7 @@ import (
 // labelRoute is a route that labels declare.
 type labelRoute struct {
 	spec.IngressRoute
+	by      *state.EndpointView
 	network string // over which it reaches the workload; empty: any
 	// shortLogin is set if ForwardAuth was named without a namespace. It may then be in one of namespaces.
 	shortLogin bool
@@ -99,7 +100,7 @@ func closedRoutes(labels map[string]string) (routes []labelRoute, _ error) {
 			return nil, fmt.Errorf("label %s: %w", state.LabelIngressClosed, err)
 		}
 		if r.Conditional() { // its conditions are in the labels that end in its name
-			if err := (labelGroup{labels, "." + r.Name}).readSettings(&r); err != nil {
+			if err := ingress.ReadLabelSettings(labels, "."+r.Name, &r); err != nil {
 				return nil, err
 			}
 		}
@@ -120,17 +121,6 @@ type labelGroup struct {
 }
 
 func (g labelGroup) get(label string) string { return g.labels[label+g.suffix] }
-
-func (g labelGroup) readSettings(r *spec.IngressRoute) error {
-	for label, setting := range spec.Labels(state.LabelIngress, spec.IngressSettings) {
-		if value, ok := g.labels[label+g.suffix]; ok {
-			if err := setting.SetText(r, value); err != nil {
-				return fmt.Errorf("label %s: %w", label+g.suffix, err)
-			}
-		}
-	}
-	return nil
-}
 
 // isClosed reports whether the labels are the conditions of a closed route.
 func (g labelGroup) isClosed() bool {
@@ -155,7 +145,7 @@ func (g labelGroup) routes(namespace string) (routes []labelRoute, _ error) {
 		return nil, nil
 	}
 	with := spec.IngressRoute{Source: spec.FromLabel, Named: g.suffix != ""}
-	if err := g.readSettings(&with); err != nil {
+	if err := ingress.ReadLabelSettings(g.labels, g.suffix, &with); err != nil {
 		return nil, err
 	}
 	network, noService := g.setTarget(&with, namespace)
@@ -235,7 +225,7 @@ func (c *Routes) RunLabels(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{Name: "ingress routes that labels declare", Do: c.declareLabels, Wake: c.wake,
 		Only: func(r *state.Record) bool {
 			return r.ID.Kind == state.KindIngress || r.ID.Owner == c.Self && r.ID.Kind == state.KindEndpoint ||
-				c.pending.Load() && r.ID.Kind == state.KindService
+				c.pending.Load() && r.ID.Kind == state.KindService || c.keeps.Load() && r.ID.Kind == state.KindEndpoint
 		}})
 }
 
@@ -262,6 +252,10 @@ func (c *Routes) labelOps(sn *state.Snapshot) []state.Op {
 			declared = declared.closed()
 		}
 		r := declared.IngressRoute
+		c.declarers[r.Key()] = declared.by
+		if r.Service == state.ClosedService {
+			r.RequestHeaders = c.logins.vouched(r.Key())
+		}
 		r.AuthApproved = r.Authenticated() && c.Approved != nil && c.Approved(r.ForwardAuth)
 		pending = pending || r.AuthPending
 		first, taken := want[r.Key()]
@@ -277,6 +271,7 @@ func (c *Routes) labelOps(sn *state.Snapshot) []state.Op {
 			want[r.Key()] = r
 		}
 	}
+	c.keepEnded(sn, want)
 	if waited := c.pending.Swap(pending); pending && !waited {
 		reconcile.Wake(c.wake) // the service may have appeared since the snapshot
 	}
@@ -289,7 +284,7 @@ func (c *Routes) labelOps(sn *state.Snapshot) []state.Op {
 func (r *labelRoute) closed() labelRoute {
 	closed := state.ClosedRoute(&r.IngressRoute)
 	closed.StringPrefix = r.StringPrefix
-	return labelRoute{IngressRoute: *closed}
+	return labelRoute{IngressRoute: *closed, by: r.by}
 }
 
 // declaredRoutes returns the routes of this node's workloads. A container on several networks has its service in the
@@ -316,6 +311,7 @@ func declaredRoutes(sn *state.Snapshot) (routes []labelRoute) {
 		})
 		list, _ := labelled(e.Namespace, e.Labels) // refused when it was attached
 		for _, r := range list {
+			r.by = e
 			on := func(o *state.EndpointView) bool { return o.Network == r.network }
 			switch {
 			case on(e), r.network == "" && preferred:

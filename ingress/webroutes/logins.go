@@ -27,8 +27,9 @@ const loginLife = 7 * 24 * time.Hour
 
 // login is the authentication service of a route from labels.
 type login struct {
-	Service string    `json:"service"`        // NAME.NAMESPACE
-	Ended   time.Time `json:"ended,omitzero"` // since when the route is gone; zero: it exists
+	Service string    `json:"service"`           // NAME.NAMESPACE
+	Headers string    `json:"headers,omitempty"` // of auth_header, separated by blanks
+	Ended   time.Time `json:"ended,omitzero"`    // since when the route is gone; zero: it exists
 }
 
 // logins are the choices by the keys of their routes. They belong to one goroutine.
@@ -98,7 +99,9 @@ func (l *logins) observe(sn *state.Snapshot, self state.NodeID, now time.Time) {
 	live := map[string]login{}
 	for _, r := range append(routes, sn.View().Ingress...) {
 		if service := chosenLogin(sn.View(), r); service != "" {
-			live[r.Key()] = login{Service: service}
+			live[r.Key()] = login{Service: service, Headers: strings.Join(r.AuthHeaders, " ")}
+		} else if was, known := l.known[r.Key()]; known && r.Service == state.ClosedService {
+			live[r.Key()] = login{Service: was.Service, Headers: was.Headers}
 		}
 	}
 	for key, was := range l.known {
@@ -110,6 +113,15 @@ func (l *logins) observe(sn *state.Snapshot, self state.NodeID, now time.Time) {
 		}
 	}
 	l.known = live
+}
+
+// vouched returns the headers of auth_header that a route has had, as headers to remove. The record of a closed route
+// carries them, so that the open routes to its containers go on removing them.
+func (l *logins) vouched(key string) (headers []spec.Header) {
+	for name := range strings.FieldsSeq(l.known[key].Headers) {
+		headers = append(headers, spec.Header{Name: name})
+	}
+	return headers
 }
 
 // resolve gives a route the service that its short name means. own is this node's record of the route, or nil. It

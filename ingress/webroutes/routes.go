@@ -30,10 +30,16 @@ type Routes struct {
 	pending   atomic.Bool           // a route of this node waits for its authentication service
 	wake      chan struct{}
 	conflicts atomic.Pointer[[]string] // see Conflicts
+
+	declarers map[string]*state.EndpointView // the last endpoint that declared each route of this node
+	keeps     atomic.Bool                    // a route of this node outlasts its containers
+	kept      atomic.Pointer[[]string]       // see KeptStatus
 }
 
 // New returns the ingress routes of the cluster.
-func New(env controller.Env) *Routes { return &Routes{Env: env, wake: make(chan struct{}, 1)} }
+func New(env controller.Env) *Routes {
+	return &Routes{Env: env, wake: make(chan struct{}, 1), declarers: map[string]*state.EndpointView{}}
+}
 
 // List returns all routes.
 func (c *Routes) List() []api.IngressRoute {

@@ -53,7 +53,7 @@ var settingRows = []settingRow{
 	{"affinity", bothSelected + "--affinity 10m", either, either, either, either, refused},
 	{"inside", bothSelected + "--inside local", onlyA, even, even, even, refused},
 	{"outside", bothSelected + "--outside local", even, onlyA, onlyA, onlyA, refused},
-	{"source", bothSelected + "--source 192.0.2.0/24", even, closed, closed, even, refused},
+	{"source", bothSelected + "--source 192.0.2.0/24", even, closed, closed, closed, refused},
 	{"nodeport_addresses", bothSelected + "--node-port-addresses 192.0.2.0/24", even, closed, even, even, refused},
 }
 
@@ -140,11 +140,10 @@ func TestSystemSettingsAtEachFrontend(t *testing.T) {
 		}
 	}
 
-	// Only the setting that the ingress does not apply is reported, and status passes.
-	status := s.Until("node1", "nodectl status", `route s10\.example\.com serves all clients`, `route s10\.example\.org serves all`)
-	s.Reject(status, `route s(\d|11)\.example`)
-	s.Run("node1", "nodectl ingress add s10.example.com s10:80 --client 192.0.2.0/24")
-	s.Gone("node1", "nodectl status", `route s10\.example\.com serves all clients`)
+	// The ingress, its trace and exposure agree on `source`.
+	s.Want(s.Run("node1", "nodectl ingress trace http://s10.example.com"), `client +192\.0\.2\.0/24`)
+	s.Reject(s.Run("node1", "nodectl exposure --node node1 --from 192.168.1.50"), `s10\.example\.`)
+	s.Want(s.Run("node1", "nodectl exposure --node node1 --from 192.0.2.7"), `s10\.example\.com`)
 
 	serverB.hangs.Store(true)
 	s.Eventually("service show marks an ejection", time.Minute, func() error {
@@ -236,7 +235,7 @@ func dialFrom(ctx context.Context, w *scenario.Workload, network, to string) (c 
 	return c, err
 }
 
-// visit opens 200 connections, and counts the words of the responses until the first error.
+// visit opens 200 connections, and counts the words of the responses until the first error or refusal.
 func visit(from *scenario.Workload, to, url string) (map[string]int, error) {
 	client := http.Client{Timeout: time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -254,7 +253,7 @@ func visit(from *scenario.Workload, to, url string) (map[string]int, error) {
 		}
 		body, err := io.ReadAll(response.Body)
 		response.Body.Close()
-		if err != nil {
+		if err != nil || response.StatusCode == http.StatusForbidden {
 			return count, err
 		}
 		for word := range strings.FieldsSeq(string(body)) {
