@@ -41,7 +41,7 @@ type TraefikRouter struct {
 	Unattached bool `json:"unattached,omitempty"`
 	// Needs are the other containers whose labels define its middlewares.
 	Needs []string `json:"needs,omitempty"`
-	// Warning is about routes that are served, and may be more open than intended.
+	// Warning is set only by daemons up to 0.4.0, for a local name that they serve to the internet.
 	Warning string `json:"warning,omitempty"`
 	Fix     string `json:"fix,omitempty"` // for the Warning
 	// Config is set in one further element, which has no name and is about Traefik's own container.

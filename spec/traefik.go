@@ -26,7 +26,7 @@ type TraefikLabels struct {
 	// RuleSyntax is that of the routers that name none, v2 or v3; empty: rules of both are served, with the patterns of v3.
 	RuleSyntax string `json:"ruleSyntax,omitempty"`
 	// LocalNames is the access to routes without a public host name on a public entrypoint: TraefikPrivate or
-	// TraefikPublic. Empty: public, with a warning.
+	// TraefikPublic. Empty: private.
 	LocalNames string `json:"localNames,omitempty"`
 	// Constraints is Traefik's expression for the containers whose labels are read; empty: all.
 	Constraints string `json:"constraints,omitempty"`
@@ -80,7 +80,7 @@ var TraefikSettings = []Setting[TraefikLabels]{
 	One("rule_syntax", "v2|v3", "that of Traefik; v2 reads patterns such as {id:[0-9]+} (default: both, with the patterns of v3)",
 		func(t *TraefikLabels) *string { return &t.RuleSyntax }, word.OneOf("v2", "v3")),
 	closedSetting("no router is served", func(t *TraefikLabels) *string { return &t.Closed }),
-	One("local_names", "ACCESS", "private or public, for routes with a local-use name or none (default: public, with a warning)",
+	One("local_names", "ACCESS", "private or public, for routes with a local-use name or none (default: private)",
 		func(t *TraefikLabels) *string { return &t.LocalNames }, parseLocalNames),
 	One("constraints", "EXPRESSION", "read only containers whose labels match, as with providers.docker.constraints",
 		func(t *TraefikLabels) *string { return &t.Constraints }, parseText).WithTypos(func(string) error { return nil }),

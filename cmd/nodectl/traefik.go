@@ -163,9 +163,6 @@ func traefikTable(w io.Writer, list []api.TraefikRouter) {
 		case r.Unattached:
 			add("-", "once the container is on a network of nodenet")
 		}
-		if r.Warning != "" {
-			add("-", "warning: "+r.Warning+": "+r.Fix)
-		}
 		for _, c := range r.Certificates {
 			add(c.Name, c.Text)
 		}

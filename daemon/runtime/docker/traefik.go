@@ -93,7 +93,6 @@ func (cs *containers) translate(ctx context.Context) (*traefik.Result, error) {
 			return nil, err
 		}
 		now = traefik.Translate(mapping, list)
-		traefik.WarnOfLocalNames(mapping, now.Routers)
 	} else if ignored, err = cs.findIgnored(ctx); err != nil {
 		ignored = cs.ignored() // the routes of a removed mapping must end all the same
 	}
@@ -122,16 +121,23 @@ func (cs *containers) addTranslated(ctx context.Context, c *container, labels ma
 	return nil
 }
 
-// traefikContainers returns the running containers with labels of Traefik. The caller holds cs.traefik.mu.
+// traefikContainers returns the containers with labels of Traefik. The caller holds cs.traefik.mu.
 func (cs *containers) traefikContainers(ctx context.Context) (out []traefik.Container, _ error) {
 	list, err := cs.client.allContainers(ctx)
 	if err != nil {
 		return nil, err
 	}
 	list = slices.DeleteFunc(list, func(c summary) bool {
-		return !slices.Contains([]string{"running", "paused", "stopping"}, c.State) || !traefik.HasLabels(c.Labels) ||
+		return !traefik.HasLabels(c.Labels) ||
 			c.Labels["com.docker.compose.oneoff"] == "True" // `compose run` copies the service's labels
 	})
+	isStopped := func(c summary) bool { return !slices.Contains([]string{"running", "paused", "stopping"}, c.State) }
+	for _, c := range list {
+		if isStopped(c) {
+			out = append(out, traefik.Container{ID: c.ID, Name: c.name(), Labels: c.Labels, Stopped: true})
+		}
+	}
+	list = slices.DeleteFunc(list, isStopped)
 	inspected := make([]*container, len(list))
 	var g errgroup.Group
 	g.SetLimit(atOnce)
@@ -202,13 +208,12 @@ func (cs *containers) dryRun(ctx context.Context, mapping *spec.TraefikLabels) (
 	attached := map[string]bool{traefik.InMapping: true}
 	for i := range list {
 		c := &list[i]
-		if attached[c.Name] = len(c.Networks) > 0; !attached[c.Name] {
+		if attached[c.Name] = len(c.Networks) > 0; !attached[c.Name] && !c.Stopped {
 			c.Networks = []traefik.Network{{Namespace: spec.DefaultNamespace}}
 		}
 	}
 	result := traefik.Translate(mapping, list)
 	routers := cs.withCertificates(&result)
-	traefik.WarnOfLocalNames(mapping, routers)
 	for i := range routers {
 		routers[i].Unattached = !slices.ContainsFunc(routers[i].Containers, func(name string) bool { return attached[name] })
 	}
@@ -286,10 +291,9 @@ func joinRuntimes(ofDocker, ofPodman []api.TraefikRouter) []api.TraefikRouter {
 var (
 	traefikRefused = health.Failure("traefik-refused")
 	traefikUnused  = health.Warning("traefik-unused")
-	traefikLocal   = health.Warning("traefik-local-name")
 )
 
-// TraefikStatus reports the routers that are not served, or may be too open.
+// TraefikStatus reports the routers that are not served.
 func (d *Docker) TraefikStatus() (r health.Report) {
 	d.containers.reportCertificates(&r)
 	d.Podman.containers.reportCertificates(&r)
@@ -305,9 +309,6 @@ func (d *Docker) TraefikStatus() (r health.Report) {
 		}
 		if router.Name != "" {
 			what = "router " + word.Shown(router.Name) + " of " + what
-		}
-		if router.Warning != "" {
-			r.Add(traefikLocal, router.Name, what+" is "+router.Warning, router.Fix)
 		}
 		if router.Problem == "" {
 			continue

@@ -14,7 +14,7 @@ import (
 	"nodenet/spec/word"
 )
 
-// Container is a running container with labels of Traefik.
+// Container is a container with labels of Traefik.
 type Container struct {
 	ID, Name string
 	Aliases  []string // further names by which other containers reach it
@@ -24,6 +24,8 @@ type Container struct {
 	Shared   Shared    // nil: its networks are its own
 	// Fault is what is wrong with its routes in nodenet's own labels. An endpoint then has only closed routes.
 	Fault error
+	// Stopped is set if it does not run. It then has only its ID, name and labels; see readStopped.
+	Stopped bool
 }
 
 // Network is a network of nodenet.

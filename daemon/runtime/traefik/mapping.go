@@ -71,7 +71,7 @@ func (q *request) enter(entrypoint *spec.TraefikMapping) error {
 	if err := closedBy(q.mapping.Closed); err != nil {
 		return err
 	}
-	if q.mapping.LocalNames == spec.TraefikPrivate && q.isLocal() {
+	if q.mapping.LocalNames != spec.TraefikPublic && q.isLocal() {
 		if err := q.set("private"); err != nil {
 			return err
 		}

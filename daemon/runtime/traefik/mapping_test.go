@@ -8,7 +8,7 @@ import (
 	"nodenet/spec"
 )
 
-// outcomeOf translates one container with the router a, and describes its routes, problem and warning.
+// outcomeOf translates one container with the router a, and describes its routes and problem.
 func outcomeOf(t *testing.T, block string, labels map[string]string) string {
 	t.Helper()
 	cfg, err := config.Parse("Nodefile", strings.NewReader("traefik_labels {\n"+block+"\n}"), config.Env{Hostname: "node1"})
@@ -21,7 +21,6 @@ func outcomeOf(t *testing.T, block string, labels map[string]string) string {
 		c.Labels["traefik.http.routers.a."+option] = value
 	}
 	list := Translate(cfg.Traefik, []Container{c}).Routers
-	WarnOfLocalNames(cfg.Traefik, list)
 	var words []string
 	for _, r := range list {
 		for _, route := range r.Routes {
@@ -31,23 +30,24 @@ func outcomeOf(t *testing.T, block string, labels map[string]string) string {
 				words = append(append(words, d.Name), d.Args...)
 			}
 		}
-		words = append(words, r.Problem, r.Warning)
+		words = append(words, r.Problem)
 	}
 	return strings.Join(strings.Fields(strings.Join(words, " ")), " ")
 }
 
 func TestLocalNames(t *testing.T) {
-	const warning = " open to the internet without a public host name: "
 	for rule, key := range map[string]string{"Host(`adguard.lan`)": "adguard.lan", "Host(`nas`)": "nas",
-		"Host(`192.168.1.2`)": "192.168.1.2", "PathPrefix(`/`)": "/"} {
-		for line, want := range map[string]string{"": "public" + warning + key, "local_names public": "public",
+		"Host(`app.localhost`)": "app.localhost", "Host(`tv.local`)": "tv.local", "Host(`a.home.arpa`)": "a.home.arpa",
+		"Host(`Wiki.Internal`)": "wiki.internal",
+		"Host(`192.168.1.2`)":   "192.168.1.2", "PathPrefix(`/`)": "/"} {
+		for line, want := range map[string]string{"": "private", "local_names public": "public",
 			"local_names private": "private"} {
 			if got := outcomeOf(t, "entrypoint s public\n"+line, map[string]string{"rule": rule}); got != key+" default "+want {
 				t.Errorf("%s with %q: %s, want %s", rule, line, got, want)
 			}
 		}
 	}
-	got := outcomeOf(t, "entrypoint s public\nlocal_names private", map[string]string{"rule": "Host(`a.lan`) || Host(`a.test`)"})
+	got := outcomeOf(t, "entrypoint s public", map[string]string{"rule": "Host(`a.lan`) || Host(`a.test`)"})
 	if want := "a.lan default private a.test default public"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
 
-	"go4.org/netipx"
-
+	"nodenet/ingress"
 	"nodenet/spec"
 )
 
@@ -114,7 +112,7 @@ func (q *request) set(name string, args ...string) error {
 	switch name {
 	case "client":
 		if len(was.Clients) > 0 {
-			r.Clients = intersect(was.Clients, r.Clients)
+			r.Clients = ingress.Intersect(was.Clients, r.Clients)
 		}
 		if len(r.Clients) == 0 {
 			return errors.New("no client is in all of the router's allowlists")
@@ -139,20 +137,6 @@ func (q *request) set(name string, args ...string) error {
 
 var errLoginHeader = errors.New("a login is not supported after a middleware that changes or removes the header " +
 	"Authorization")
-
-func intersect(a, b []netip.Prefix) []netip.Prefix {
-	var x, y netipx.IPSetBuilder
-	for _, p := range a {
-		x.AddPrefix(p)
-	}
-	for _, p := range b {
-		y.AddPrefix(p)
-	}
-	other, _ := y.IPSet() // only invalid prefixes are errors
-	x.Intersect(other)
-	both, _ := x.IPSet()
-	return both.Prefixes()
-}
 
 var errPathLost = errors.New("it replaces all of a path below a prefix, and a route keeps the rest of the path")
 

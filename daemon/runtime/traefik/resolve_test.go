@@ -102,7 +102,7 @@ func TestRoutesFollowPriorities(t *testing.T) {
 				m := routers[i]
 				// PathPrefix(`/a/`) also gets /a, if that has no router.
 				slash := m.prefix == path+"/" && winner(m.entrypoint, path) < 0 && winner(m.entrypoint, path+"/x") == i
-				if winner(m.entrypoint, path) != i && !slash || route.Private != (m.entrypoint == "lan") ||
+				if winner(m.entrypoint, path) != i && !slash || route.Private != (m.entrypoint == "lan" || route.Host == "") ||
 					route.AllowHTTP != (m.entrypoint == "http") {
 					t.Fatalf("%s%s gets router %d:\n%s%s", host, path, i, labels, strings.Join(describe(res), "\n"))
 				}

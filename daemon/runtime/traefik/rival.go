@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/ingress"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -36,7 +37,7 @@ func (t *translation) guard(chosen claim, s sample) claim {
 		chosen.report.Unused = true
 	}
 	for _, c := range rivals {
-		if c.request == nil || c.request.upgraded || !admitsNoMore(&c.request.route, &chosen.request.route) ||
+		if c.request == nil || c.request.upgraded || !ingress.AdmitsNoMore(&c.request.route, &chosen.request.route) ||
 			chosen.request.route.Private && !c.request.route.Private {
 			continue
 		}
@@ -91,7 +92,7 @@ func (t *translation) stricter(c claim, s sample, scheme string) (rivals []claim
 			rival := claim{router: r, listener: l}
 			rival.request, rival.err = t.outcome(r, l, s.host, s.path)
 			if rival.request == nil && t.mayProtectMore(rival, c) ||
-				rival.request != nil && !admitsNoMore(&c.request.route, &rival.request.route) {
+				rival.request != nil && !ingress.AdmitsNoMore(&c.request.route, &rival.request.route) {
 				rivals = append(rivals, rival)
 			}
 		}
@@ -151,14 +152,6 @@ func isSubset(part, all []string) bool {
 	return !slices.ContainsFunc(part, func(item string) bool { return !slices.Contains(all, item) })
 }
 
-// admitsNoMore reports whether the logins and allowlist of a route reject all that those of another one do.
-func admitsNoMore(r, other *spec.IngressRoute) bool {
-	clients := len(other.Clients) == 0 ||
-		len(r.Clients) > 0 && slices.Equal(intersect(r.Clients, other.Clients), intersect(r.Clients, r.Clients))
-	users := len(other.Users) == 0 || len(r.Users) > 0 && isSubset(r.Users, other.Users)
-	return clients && users && (!other.Authenticated() || r.ForwardAuth == other.ForwardAuth)
-}
-
 // mayProtectMore reports whether a rival that is not served may have a protection that a claim lacks.
 func (t *translation) mayProtectMore(rival, c claim) bool {
 	if errors.Is(rival.err, errLoginHeader) { // it may reject every password
@@ -204,7 +197,7 @@ func (t *translation) checkMapped(c claim, m *spec.TraefikMapping) error {
 	if err := q.mapped(m); err != nil {
 		return err
 	}
-	if !admitsNoMore(&c.request.route, &q.route) {
+	if !ingress.AdmitsNoMore(&c.request.route, &q.route) {
 		return errOtherOptions
 	}
 	return nil

@@ -102,7 +102,7 @@ var rivalries = []translationCase{
 		R.any.tls=true`, `
 		! a: tls.options mtls@file may require client certificates…
 		! any: route a.test/y$: tls.options mtls@file may require client certificates…
-		/y$ a
+		/y$ a, private
 		closed by a: a.test/x$,a.test/y$`},
 	{"a wildcard above a router for all names", `[a]
 		R.a.rule=Host('*.a.test')
@@ -127,7 +127,7 @@ var rivalries = []translationCase{
 		R.plain.entrypoints=http
 		R.plain.middlewares=office@file`, `
 		! any: router plain on http may protect the same requests…
-		/ a
+		/ a, private
 		a.test a, allow_http, client 192.0.2.0/24`},
 	{"the case of a name", `[a]
 		R.App.rule=Host('a.test')

@@ -46,19 +46,23 @@ type translation struct {
 	result   Result
 }
 
-// Translate reads the labels of all running containers of one runtime, since they may refer to each other.
+// Translate reads the labels of all containers of one runtime, since they may refer to each other.
 func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 	t := &translation{mapping: mapping, types: middlewareTypes(), objects: map[objectID]*object{},
 		validity: map[string]validity{},
 		services: map[*object]*service{}, table: map[string][]*entry{}, result: Result{Labels: map[string]map[string]string{}}}
 	containers = slices.SortedFunc(slices.Values(containers),
 		func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
-	containers = t.admit(containers)
+	stopped := t.admitStopped(containers)
+	containers = t.admit(slices.DeleteFunc(containers, func(c Container) bool { return c.Stopped }))
 	for i := range containers {
 		t.admitShared(&containers[i])
 		t.read(&containers[i])
 	}
 	t.addMappedRouters()
+	for i := range stopped {
+		t.readStopped(&stopped[i])
+	}
 	slices.SortStableFunc(t.routers, func(a, b *router) int { return strings.Compare(a.protocol+a.name, b.protocol+b.name) })
 	hosts := []string{""}
 	for _, r := range t.routers {
@@ -168,14 +172,7 @@ func (t *translation) declareService(c *Container, s *service) {
 }
 
 // declaresItself reports whether a container's labels of nodenet have a route. They replace Traefik's.
-func declaresItself(c *Container, key string) bool {
-	for label, value := range c.Labels {
-		if base, _ := state.CutLabel(label); base == state.LabelIngress && ingress.Declares(value, key) {
-			return true
-		}
-	}
-	return false
-}
+func declaresItself(c *Container, key string) bool { return ingress.DeclaredBy(c.Labels, key) }
 
 func (t *translation) addLabels(c *Container, labels map[string]string, suffix string) {
 	if t.result.Labels[c.ID] == nil {

@@ -54,7 +54,7 @@ var shortForms = strings.NewReplacer("R.", "traefik.http.routers.", "M.", "traef
 	"LB.", "loadbalancer.", "'", "`", "HASH", hash, "\\q", "'")
 
 // parseContainers reads a line "[NAME]" for each container, and its labels below. It exposes port 80 and is enabled.
-// One whose name begins with "bridge" is on no network of nodenet.
+// One whose name begins with "bridge" is on no network of nodenet, and one with "stopped" does not run.
 func parseContainers(text string) (all []Container) {
 	for line := range strings.Lines(shortForms.Replace(text)) {
 		label, value, isLabel := strings.Cut(strings.TrimSpace(line), "=")
@@ -62,7 +62,8 @@ func parseContainers(text string) (all []Container) {
 			all[len(all)-1].Labels[label] = value
 		} else if name := strings.Trim(label, "[]"); name != "" {
 			c := Container{ID: name, Name: name, Ports: []uint16{443, 80}, Labels: map[string]string{"traefik.enable": "true"}}
-			if !strings.HasPrefix(name, "bridge") {
+			c.Stopped = strings.HasPrefix(name, "stopped")
+			if !strings.HasPrefix(name, "bridge") && !c.Stopped {
 				c.Networks = []Network{{"pods", "default"}, {"front", "front"}}
 			}
 			all = append(all, c)
@@ -109,6 +110,33 @@ var translations = []translationCase{
 		b.test/y a
 		c.test/p a, string_prefix
 		c.test/q a, string_prefix`},
+	{"a stopped container protects a running one", `[a]
+		R.a.rule=Host('a.test')
+		S.web.LB.server.port=80
+		[stopped]
+		R.admin.rule=Host('a.test') && PathPrefix('/admin')
+		R.admin.service=web
+		R.admin.middlewares=auth
+		M.auth.basicauth.users=anna:HASH`, `
+		! admin: container stopped is stopped: start or remove it
+		a.test web
+		closed by a: a.test/admin*`},
+	{"stopped containers that protect no running one", `[a]
+		R.a.rule=Host('a.test')
+		S.web.LB.server.port=80
+		[stopped-other]
+		R.other.rule=Host('a.test') && PathPrefix('/other')
+		R.other.middlewares=office@file
+		[stopped-open]
+		R.zip.rule=Host('a.test') && PathPrefix('/zip')
+		R.zip.service=web
+		R.zip.middlewares=zip,strip@file
+		M.zip.compress=true
+		[stopped-old]
+		R.old.rule=Host('a.test')
+		R.old.middlewares=office@file
+		S.web.LB.server.port=80`, `
+		a.test web`},
 	{"not enabled", `[a]
 		traefik.enable=false
 		R.a.rule=Host('a.test')
@@ -170,7 +198,7 @@ var translations = []translationCase{
 		R.c.rule=PathPrefix('/y/')
 		R.c.priority=1000`, `
 		! b: it gets no requests…
-		/y b
+		/y b, private
 		a-long-name-of-the-same-site.test a
 		a-long-name-of-the-same-site.test/y b
 		a-long-name-of-the-same-site.test/y$ a
@@ -183,7 +211,8 @@ var translations = []translationCase{
 		R.a.middlewares=office@file
 		[b]
 		R.b.rule=Host('b.test')`, `
-		/api a, string_prefix, client 192.0.2.0/24
+		/api a, string_prefix, private, client 192.0.2.0/24
+		a.test/api a, string_prefix, client 192.0.2.0/24
 		a.test/x a, string_prefix, client 192.0.2.0/24
 		b.test b
 		b.test/api a, string_prefix, client 192.0.2.0/24`},
@@ -394,7 +423,7 @@ var translations = []translationCase{
 		R.any.rule=PathPrefix('/')`, `
 		! dns: a UDP router is only supported…
 		! ssh: a TCP router is only supported…
-		/ a
+		/ a, private
 		a.test a, pass_through, client 192.0.2.1`},
 }
 

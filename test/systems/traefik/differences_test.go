@@ -31,6 +31,7 @@ func init() { // some entries judge a related request, which refers to the list
 		{"Client certificates", (*trial).wantsCertificate},
 		{"Order of checks", (*trial).checksInOtherOrder},
 		{"403 in place of 404", (*trial).closesGap},
+		{"Local names", (*trial).isLocalName},
 		{"Health checks", (*trial).failsHealthCheck},
 		{"Spelling of paths", (*trial).hasOddPath},
 		{"Spelling of hosts", (*trial).hasOddHost},
@@ -154,6 +155,13 @@ func (x *trial) closesGap() bool {
 	route := x.route()
 	return x.ours.is(http.StatusForbidden) && (x.wants(notFound) || x.wants(x.upgrades)) &&
 		(route == nil || route.Private && !trusted.Contains(x.from))
+}
+
+// An untrusted client asks for a route that is private because it has no public host name.
+func (x *trial) isLocalName() bool {
+	route := x.route()
+	return x.ours.is(http.StatusForbidden) && !trusted.Contains(x.from) && route != nil && route.Private &&
+		(route.Host == "" || route.LocalUse())
 }
 
 // The first check runs before the first request.
