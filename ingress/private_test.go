@@ -21,6 +21,7 @@ func TestPrivateRoutes(t *testing.T) {
 func privateRoutes(t *testing.T, proxies ...netip.Prefix) {
 	_, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
 	v := declared(t, []string{"shop.home.arpa web", "shop.home.arpa/api web", "demo.home.arpa web; public", "*.lan web", "nas web",
+		"192.168.1.11 web", "203.0.113.7 web",
 		"myhome.arpa web", "example.com web", "example.com/admin web; private", "old.internal; redirect https://example.com"},
 		service("web", 80, at))
 	v.Trust.Closed = true
@@ -34,6 +35,7 @@ func privateRoutes(t *testing.T, proxies ...netip.Prefix) {
 	s.table.Store(tableOf(planner.Plan(v)))
 	for target, want := range map[string][2]int{ // from the LAN; from the internet or an internal network
 		"shop.home.arpa/": {200, 403}, "SHOP.home.arpa./": {200, 403}, "shop.home.arpa/API": {200, 403}, "demo.home.arpa/": {200, 200},
+		"192.168.1.11/": {200, 403}, "203.0.113.7/": {200, 200},
 		"tv.lan/": {200, 403}, "nas/": {200, 403}, "myhome.arpa/": {200, 200}, "old.internal/": {308, 403},
 		"example.com/": {200, 200}, "example.com/admin": {200, 403}, "example.com/Admin": {403, 403},
 	} {

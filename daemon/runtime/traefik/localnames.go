@@ -1,26 +1,14 @@
 package traefik
 
 import (
-	"net/netip"
 	"slices"
 
 	"nodenet/spec"
 )
 
-// sharedSpace has the addresses of carrier-grade NAT and of VPNs such as Tailscale (RFC 6598).
-var sharedSpace = netip.MustParsePrefix("100.64.0.0/10")
-
-// IsPublicAddr reports whether the internet routes to an address.
-func IsPublicAddr(a netip.Addr) bool {
-	return a.IsGlobalUnicast() && !a.IsPrivate() && !sharedSpace.Contains(a.Unmap())
-}
-
 // isLocal reports whether nothing in a route's host says that it is meant for the internet. A route without a host
 // serves all local-use names and addresses too.
 func isLocal(host string) bool {
-	if a, err := netip.ParseAddr(host); err == nil {
-		return !IsPublicAddr(a)
-	}
 	return host == "" || (&spec.IngressRoute{Host: host}).LocalUse()
 }
 

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 
-	"nodenet/daemon/runtime/traefik"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -151,5 +150,5 @@ func (g *generator) exposure(address string) (ports []uint16, why string) {
 // mayBePublic reports whether the internet may reach a listener on a host, which is empty for all addresses.
 func mayBePublic(host string) bool {
 	a, err := netip.ParseAddr(host)
-	return host == "" || err == nil && (a.IsUnspecified() || traefik.IsPublicAddr(a))
+	return host == "" || err == nil && (a.IsUnspecified() || spec.IsPublicAddr(a))
 }
