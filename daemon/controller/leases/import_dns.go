@@ -9,6 +9,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // DNSKinds are the operations of the controllers whose objects an import adds.
@@ -35,6 +36,8 @@ type importKind[T any] struct {
 	// excludes reports whether two objects of one subject cannot both exist; nil: they never can.
 	excludes func(a, b *T, stored bool) bool
 	subject  func(*T) string // nil: Kind.Name
+	// needed returns the error for an invalid object whose subject has no other; nil: it is skipped.
+	needed func(x *T, source, reason string) error
 }
 
 func unmasked(secret string) string { return secret }
@@ -92,8 +95,9 @@ func (k *DNSKinds) steps() []func(*importPlan, []api.ForeignSetting) error {
 	upstreams := importKind[spec.DNSUpstream]{Kind: k.Upstreams, word: api.ImportUpstream, remove: "dns upstream rm",
 		of:      func(s *api.ForeignSetting) *spec.DNSUpstream { return s.Upstream },
 		prepare: prepareDNS(spec.DNSUpstreamSettings),
+		needed:  lostUpstream,
 		text: func(u *spec.DNSUpstream, mask spec.Mask) string {
-			return u.Domain + " " + spec.HideUpstream(strings.Join(u.Servers, " "), mask)
+			return strings.TrimSpace(u.Domain + " " + spec.HideUpstream(strings.Join(u.Servers, " "), mask))
 		},
 	}
 	groups := importKind[spec.ClientGroup]{Kind: k.Groups, word: api.ImportGroup, remove: "dns group rm",
@@ -131,6 +135,24 @@ func (k *DNSKinds) steps() []func(*importPlan, []api.ForeignSetting) error {
 	return []func(*importPlan, []api.ForeignSetting) error{names.add, upstreams.add, groups.add, lists.add, rules.add}
 }
 
+// lostUpstream refuses an import that would send the queries of an upstream to other servers.
+func lostUpstream(u *spec.DNSUpstream, source, reason string) error {
+	command := "nodectl dns upstream set SERVER..."
+	if u.Domain != "." {
+		command += " --domain " + word.ShellLine(u.Domain)
+	}
+	return api.Invalid("%s: an upstream cannot be imported (%s), so its queries would go to other servers: "+
+		"run `%s` first, or import with `--only dhcp`", source, reason, command)
+}
+
+// skipReason explains an invalid object. The reader knows why an upstream has no servers.
+func skipReason(s *api.ForeignSetting, invalid error) string {
+	if s.Upstream != nil && len(s.Upstream.Servers) == 0 && s.Note != "" {
+		return s.Note
+	}
+	return invalid.Error()
+}
+
 // add plans the objects of this kind. One that contradicts the cluster or an earlier one is skipped.
 func (k importKind[T]) add(p *importPlan, list []api.ForeignSetting) error {
 	if k.subject == nil {
@@ -165,8 +187,10 @@ func (k importKind[T]) add(p *importPlan, list []api.ForeignSetting) error {
 			return k.excludes == nil || k.excludes(x, h.object, h.from == nil)
 		})
 		switch {
+		case err != nil && k.needed != nil && len(others) == 0:
+			return k.needed(x, s.Source, skipReason(s, err))
 		case err != nil:
-			out.Note = err.Error()
+			out.Note = skipReason(s, err)
 		case exists[k.text(x, unmasked)]:
 			out.Action = api.ActionKeep
 		case rival >= 0 && others[rival].from != nil:

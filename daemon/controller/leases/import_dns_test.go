@@ -78,3 +78,30 @@ func TestImportSettingsAllOrNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestImportKeepsUpstreams(t *testing.T) {
+	m := newMigration(t)
+	for _, tc := range []struct{ line, cause, fix string }{
+		{"server=unbound", "unbound: not the address", "set SERVER...`"},
+		{"resolv-file=/etc/resolv.dnsmasq", "reads no resolv-file", "set SERVER...`"},
+		{"strict-order\nserver=127.0.0.1#5335\nserver=192.0.2.53", "share the queries", "set SERVER...`"},
+		{"no-resolv", "excludes the host's resolvers", "set SERVER...`"},
+		{"server=/corp.example/dc1", "dc1: not the address", "--domain corp.example`"},
+		{"server=/www.example.org/#", "default servers", "--domain www.example.org`"},
+	} {
+		before := m.Store.Snapshot()
+		_, err := m.importer.Import(t.Context(), m.request("@5 nas.lan", tc.line))
+		got := fmt.Sprint(err)
+		if !strings.Contains(got, tc.cause) || !strings.Contains(got, tc.fix) || m.Store.Snapshot() != before {
+			t.Errorf("%s: %v, want %s, %s and no change", tc.line, err, tc.cause, tc.fix)
+		}
+	}
+
+	m.importsSettings(m.request("no-resolv", "server=unbound", "server=127.0.0.1#5335"), "add")
+	const want = "[{. [127.0.0.1:5335] []}]"
+	if got := fmt.Sprint(controller.Stored[spec.DNSUpstream](m.Store.Snapshot())); got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+	// The cluster has an upstream now, which the operator chose.
+	m.importsSettings(m.request("@5 nas.lan", "server=unbound"), "add skip")
+}

@@ -113,7 +113,9 @@ type reader struct {
 	dynamicHosts map[string]*dhcpdHost // the last one of each name
 
 	upstreams   map[string]*spec.DNSUpstream // in Settings, by domain
-	subtrees    map[string]bool              // the sources of the option `address`
+	lost        []lostUpstream
+	ordered     bool            // strict-order
+	subtrees    map[string]bool // the sources of the option `address`
 	short       []shortName
 	domain      string
 	expandHosts bool
@@ -151,6 +153,7 @@ func Read(paths []string, stdin io.Reader, e encoding.Encoding) (Content, error)
 	r.completeHosts()
 	r.completeNames()
 	r.completeTargets()
+	r.completeUpstreams()
 	r.completeGroups()
 	r.chooseMACs()
 	if r.looseSettings != "" && !r.hasGravity {

@@ -3,7 +3,6 @@ package leasefile
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,6 +17,7 @@ var dnsOptions = map[string]func(r *reader, source, value string) error{
 	"address": (*reader).address, "host-record": (*reader).hostRecord, "cname": (*reader).cname,
 	"txt-record": (*reader).txtRecord, "mx-host": (*reader).mxHost, "srv-host": (*reader).srvHost,
 	"server": (*reader).server, "local": (*reader).server, "rev-server": (*reader).revServer,
+	"resolv-file": (*reader).resolvFile, "no-resolv": (*reader).noResolv, "strict-order": (*reader).strictOrder,
 }
 
 func (r *reader) add(s api.ForeignSetting) {
@@ -197,58 +197,4 @@ func (r *reader) srvHost(source, value string) error {
 	or := func(i int, missing string) string { return cmp.Or(field(list, i), missing) }
 	r.record(source, list[0], "SRV", strings.Join([]string{or(3, "0"), or(4, "0"), or(2, "1"), or(1, ".")}, " "), "")
 	return nil
-}
-
-// server reads "[/DOMAIN.../][SERVER]".
-func (r *reader) server(source, value string) error {
-	domains, server := cutDomains(value)
-	if domains == nil {
-		domains = []string{"."}
-	}
-	for _, d := range domains {
-		r.upstream(source, strings.Replace(d, "#", ".", 1), server)
-	}
-	return nil
-}
-
-// revServer reads "PREFIX[,SERVER]".
-func (r *reader) revServer(source, value string) error {
-	list := fields(value)
-	r.upstream(source, list[0], field(list, 1))
-	return nil
-}
-
-// upstream adds ADDRESS[#PORT] to the servers of a domain or a prefix.
-func (r *reader) upstream(source, domain, server string) {
-	skip := func(reason string) { r.skip(source, api.ImportUpstream, domain+" "+server, reason) }
-	if host, port, ok := strings.Cut(server, "#"); ok && host != "" && !strings.Contains(server, "@") {
-		server = net.JoinHostPort(host, port)
-	}
-	if p, err := netip.ParsePrefix(domain); err == nil {
-		domain = p.Masked().String()
-	}
-	switch u, err := spec.ParseUpstream(server); {
-	case domain == "":
-		skip("nodenet does not forward names without a domain")
-	case server == "":
-		skip("a LAN's domain is never forwarded; for another domain: `nodectl dns block NAME`")
-	case server == "#":
-		skip("name the default servers for it: `nodectl dns upstream set SERVER... --domain NAME`")
-	case strings.Contains(server, "@"):
-		skip("nodenet chooses no source address or interface: `nodectl dns upstream set SERVER...`")
-	case err != nil || u.File != "":
-		skip("not the address of a server")
-	case u.Addr.IsLoopback():
-		skip("that resolver runs on the old host; if every node has it: `nodectl dns upstream set SERVER...`")
-	default:
-		domain = cmp.Or(spec.PlainName(domain), ".")
-		if r.upstreams[domain] == nil {
-			r.upstreams[domain] = &spec.DNSUpstream{Domain: domain}
-			r.add(api.ForeignSetting{Source: source, Upstream: r.upstreams[domain]})
-		}
-		r.understood++
-		if known := r.upstreams[domain]; !slices.Contains(known.Servers, server) {
-			known.Servers = append(known.Servers, server)
-		}
-	}
 }

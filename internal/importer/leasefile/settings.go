@@ -23,7 +23,7 @@ func (p patterns) match(name string) bool {
 }
 
 // internal are the settings of the old server's process, logs, storage and tuning. Clients do not depend on them.
-const internal patterns = `log* quiet-* pid-file* user group no-daemon keep-in-foreground bind-* no-resolv no-poll
+const internal patterns = `log* quiet-* pid-file* user group no-daemon keep-in-foreground bind-* no-poll
 	no-hosts no-ping no-negcache *cache* edns-packet-max dns-forward-max domain-needed bogus-priv localise-queries
 	local-service trust-anchor dhcp-leasefile dhcp-lease-max *authoritative dhcp-no-override leasefile-ro
 	control-socket* expired-leases-processing multi-threading dhcp-queue-control sanity-checks statistic-* server-tag
@@ -81,8 +81,7 @@ var remedies = []struct {
 	{"config-control", "subnets and options in a database are not read"},
 	{"*tftp*", "nodenet serves no files: keep a TFTP server"},
 	{"*dnssec*", "nodenet does not validate DNSSEC: choose an upstream that does"},
-	{"resolv-file", "name its servers: `nodectl dns upstream set SERVER...`"},
-	{"strict-order all-servers", "`policy` of the directive `forward` selects among upstreams"},
+	{"all-servers", "`policy` of the directive `forward` selects among upstreams"},
 	{"ptr-record", "an address gets its PTR record from its name: `nodectl name add NAME ADDRESS`"},
 	{"naptr-record caa-record dns-rr auth-*", "such records need a zone file, and the directive `file`"},
 	{"interface-name dynamic-host", "it depends on the old host: `nodectl name add NAME ADDRESS`"},

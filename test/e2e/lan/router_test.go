@@ -142,6 +142,8 @@ func TestSystemSameAsDnsmasq(t *testing.T) {
 	const network = "nodectl network add home 192.168.1.0/24 --uplink eth0 --gateway 192.168.1.1 --range 192.168.1.100-192.168.1.199"
 	s.Run("node1", network)
 	s.Until("node1", "nodectl confirm", "stays an uplink")
+	s.Want(s.Fail("node1", "nodectl lease import old.conf old.leases"), "no-resolv excludes")
+	s.Run("node1", "nodectl dns upstream set 192.168.1.1")
 	s.Run("node1", "nodectl lease import old.conf old.leases")
 	s.Run("node1", network+" --replace --dhcp --dhcp-domain lan --dhcp-dns-address 192.168.1.53")
 	if diff := cmp.Diff(before, leases()); diff != "" {
