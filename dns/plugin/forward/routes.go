@@ -71,7 +71,7 @@ func (f *Forward) orderFor(q *plugin.Query) []*upstream {
 		return f.order(f.onSite())
 	case len(r.direct) > 0 && (q.Route == plugin.RouteDirect || q.Guest != ""): // the stub has the host's private names
 		all = r.direct
-	case q.Route == plugin.RouteDocker && slices.ContainsFunc(r.docker, func(u *upstream) bool { return !u.down.Load() }):
+	case q.Route == plugin.RouteDocker && len(r.docker) > 0: // also while they are down: the operator chose no others
 		return f.order(r.docker) // Route keeps their own queries away, so they cannot loop
 	}
 	if slices.ContainsFunc(all, (*upstream).loops) {
@@ -106,7 +106,7 @@ func (f *Forward) reportDocker() {
 	}
 	var err error
 	if len(down) > 0 {
-		err = plugin.AsNotice(fmt.Errorf("no response from %s, so containers use the other upstreams: start it, or "+
+		err = plugin.AsNotice(fmt.Errorf("no response from %s, a name server of Docker's containers: start it, or "+
 			"remove it from `dns` in /etc/docker/daemon.json", strings.Join(down, ", ")))
 	}
 	f.env.Note(f.problemKey()+" for Docker", err, "")

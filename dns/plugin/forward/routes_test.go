@@ -230,9 +230,9 @@ func TestServerOfDockerThatQueriesTheNode(t *testing.T) {
 	h.run("127.0.3.1", "")
 	plugintest.WaitFor(t, "the notice", func() bool {
 		h.ask(onBridge, "www.example.org A")
-		return strings.Contains(h.Problems(), "containers use the other upstreams")
+		return strings.Contains(h.Problems(), "a name server of Docker's containers")
 	})
-	h.want(onBridge, "www.example.org A", "192.0.2.1")
+	h.want(onBridge, "www.example.org A", "SERVFAIL") // the host's servers are no fallback
 
 	var running atomic.Bool
 	running.Store(true)
