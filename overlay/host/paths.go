@@ -1,6 +1,8 @@
 package host
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -29,15 +31,19 @@ func PathsTo(addrs []netip.Addr) ([]Path, error) {
 	}
 	paths, err := rtnl.Dump(func() (paths []Path, _ error) {
 		// A router may have a million routes, so they are not collected first.
+		var hopErr error
 		err := netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC},
 			netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 				prefix, ok := rtnl.PrefixOf(r.Dst)
-				if ok && r.Type == unix.RTN_UNICAST && r.Protocol != link.RouteProtocol && covers(prefix) {
-					paths = append(paths, Path{prefix, nextHopDevices(&r), r.Table == unix.RT_TABLE_MAIN})
+				if !ok || r.Type != unix.RTN_UNICAST || r.Protocol == link.RouteProtocol || !covers(prefix) {
+					return true
 				}
-				return true
+				var devices []string
+				devices, hopErr = nextHopDevices(&r, netlink.LinkByIndex)
+				paths = append(paths, Path{prefix, devices, r.Table == unix.RT_TABLE_MAIN})
+				return hopErr == nil
 			})
-		return paths, err
+		return paths, cmp.Or(hopErr, err)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
@@ -46,15 +52,23 @@ func PathsTo(addrs []netip.Addr) ([]Path, error) {
 }
 
 // nextHopDevices asks for each link singly: a list of all links fails while many are being created.
-func nextHopDevices(r *netlink.Route) (devices []string) {
+func nextHopDevices(r *netlink.Route, linkByIndex func(int) (netlink.Link, error)) (devices []string, _ error) {
 	indexes := []int{r.LinkIndex}
 	for _, hop := range r.MultiPath {
 		indexes = append(indexes, hop.LinkIndex)
 	}
 	for _, index := range indexes {
-		if l, err := netlink.LinkByIndex(index); err == nil { // otherwise the hop has no link, or it has gone
+		if index == 0 { // the hop has no link
+			continue
+		}
+		l, err := linkByIndex(index)
+		switch {
+		case errors.As(err, new(netlink.LinkNotFoundError)): // it has gone, and its routes with it
+		case err != nil:
+			return nil, fmt.Errorf("look up link %d of the route to %s: %w", index, r.Dst, err)
+		default:
 			devices = append(devices, l.Attrs().Name)
 		}
 	}
-	return devices
+	return devices, nil
 }
