@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -96,22 +95,12 @@ func (c *Addresses) pass(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	held := c.Announced()
-	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
-		self, ok := state.Lookup[state.Node](sn, state.SelfID(c.Self))
-		if !ok || self.Left {
-			return nil
+	return c.updateRecord(ctx, func(self *state.Node) {
+		self.Unfit = unfit
+		self.NoUpstream = noUpstream
+		if self.Web != nil {
+			self.Web.Down = down
 		}
-		now := *self
-		now.Web, now.Unfit, now.NoUpstream = c.record(sn), unfit, noUpstream
-		if now.Web != nil {
-			now.Web.Down = down
-		}
-		c.setTerms(sn.View(), now.Web, held)
-		if reflect.DeepEqual(now.Web, self.Web) && now.Unfit == self.Unfit && now.NoUpstream == self.NoUpstream {
-			return nil
-		}
-		return []state.Op{state.Put(state.Owner, state.KindNode, "self", now)}
 	})
 }
 

@@ -28,6 +28,11 @@ func (c *Addresses) RunTerms(ctx context.Context) error {
 }
 
 func (c *Addresses) writeTerms(ctx context.Context) error {
+	return c.updateRecord(ctx, func(*state.Node) {})
+}
+
+// updateRecord writes the node's record with its ingress addresses, their terms and a change, if it differs then.
+func (c *Addresses) updateRecord(ctx context.Context, change func(*state.Node)) error {
 	held := c.Announced()
 	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		self, ok := state.Lookup[state.Node](sn, state.SelfID(c.Self))
@@ -36,8 +41,9 @@ func (c *Addresses) writeTerms(ctx context.Context) error {
 		}
 		now := *self
 		now.Web = c.record(sn)
+		change(&now)
 		c.setTerms(sn.View(), now.Web, held)
-		if reflect.DeepEqual(now.Web, self.Web) {
+		if reflect.DeepEqual(&now, self) {
 			return nil
 		}
 		return []state.Op{state.Put(state.Owner, state.KindNode, "self", now)}
