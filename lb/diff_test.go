@@ -268,9 +268,9 @@ func (c *tracked) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend
 	return n - len(c.flows), nil
 }
 
-func (c *tracked) EndTCP(to netip.AddrPort, _ uint32, stale FlowFilter) (int, func() error, error) {
+func (c *tracked) EndTCP(to netip.AddrPort, _ uint32, stale FlowFilter) (int, Prompt, error) {
 	n, err := c.Delete(nft.TCP, to, func(dst, backend netip.AddrPort) bool { return stale(netip.Addr{}, dst, backend) })
-	return n, func() error { return nil }, err
+	return n, func(func(netip.Addr) bool) error { return nil }, err
 }
 
 // DeleteUnanswered finds none: all of these flows have had replies.

@@ -5,6 +5,9 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // replyGrace is how long a backend that was taken out may still reply. Acting at once would lose replies in flight.
@@ -45,6 +48,26 @@ func (b *LB) followUp(l *Local) time.Duration {
 	}
 	next := max(time.Until(b.followUps[0].due), replyGrace/4) // close changes share a reading of the flows
 	return min(cmp.Or(again, next), next)
+}
+
+// unrouted reports whether an address of a routed network belongs to no node, as after its node has left. A packet to
+// it would take the host's default route.
+func unrouted(v *state.View, a netip.Addr) bool {
+	at := slices.IndexFunc(v.Networks, func(n state.NetworkView) bool {
+		return !n.Local() && !n.Segment() && !n.AddressesOnly && spec.Within(a, n.Ranges())
+	})
+	if at < 0 || v.WorkloadAt(a) != nil {
+		return false
+	}
+	n := &v.Networks[at]
+	for i := range v.Nodes {
+		for _, b := range v.Nodes[i].Blocks {
+			if b.Network == n.Name && (b.Prefix.Contains(a) || b.Twin(&n.Network).Contains(a)) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // rebalance deletes the unanswered flows to the backends that some ports no longer choose.

@@ -30,10 +30,13 @@ func (c tableIn) DeleteUnanswered(proto uint8, to netip.AddrPort, stale func(_, 
 	return n, err
 }
 
-func (c tableIn) EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (n int, _ func() error, err error) {
-	var prompt func() error
+func (c tableIn) EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (n int, _ Prompt, err error) {
+	var prompt Prompt
 	c.do(func() { n, prompt, err = conntrack.Table{}.EndTCP(to, bits, stale) })
-	return n, func() (err error) { c.do(func() { err = prompt() }); return err }, err
+	return n, func(reachable func(netip.Addr) bool) (err error) {
+		c.do(func() { err = prompt(reachable) })
+		return err
+	}, err
 }
 
 func (c tableIn) DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {

@@ -25,7 +25,7 @@ func (w *walked) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend 
 	return w.tracked.Delete(proto, to, stale)
 }
 
-func (w *walked) EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (int, func() error, error) {
+func (w *walked) EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (int, Prompt, error) {
 	w.walks++
 	return w.tracked.EndTCP(to, bits, stale)
 }

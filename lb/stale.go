@@ -26,11 +26,14 @@ type Conntrack interface {
 	// DeleteUnanswered deletes those of such flows that have had no reply.
 	DeleteUnanswered(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error)
 	// EndTCP sets bits of the marks of such flows. It deletes those without a reply, so that their next SYN is
-	// balanced again, and all if bits is 0. prompt makes the clients send a packet.
-	EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (n int, prompt func() error, err error)
+	// balanced again, and all if bits is 0.
+	EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (n int, prompt Prompt, err error)
 	// DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true.
 	DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error)
 }
+
+// Prompt makes the reachable clients of ended flows send a packet.
+type Prompt = func(reachable func(client netip.Addr) bool) error
 
 // FlowFilter selects translated flows. The client is valid for TCP only.
 type FlowFilter = func(client netip.Addr, dst, backend netip.AddrPort) bool
@@ -366,7 +369,10 @@ func (b *LB) end(k Target, marks uint32, stale FlowFilter) (prompt func()) {
 		b.mu.Unlock()
 	}
 	return func() {
-		if err := send(); err != nil {
+		b.mu.Lock()
+		v := b.desired.v
+		b.mu.Unlock()
+		if err := send(func(client netip.Addr) bool { return !unrouted(v, client) }); err != nil {
 			b.log.Warn("idle clients of ended flows not reset", "err", err)
 		}
 	}

@@ -113,9 +113,11 @@ func byEnds(stale func(dst, backend netip.AddrPort) bool) selector {
 }
 
 // EndTCP sets bits of the marks of the TCP flows that Delete would delete. It deletes those that have had no reply,
-// or are closed, and all if bits is 0. promptAll makes the clients of the open ones send a packet; it is never nil.
+// or are closed, and all if bits is 0. promptAll makes the reachable clients of the open ones send a packet; it is
+// never nil.
 func (Table) EndTCP(to netip.AddrPort, bits uint32,
-	stale func(client netip.Addr, dst, backend netip.AddrPort) bool) (n int, promptAll func() error, err error) {
+	stale func(client netip.Addr, dst, backend netip.AddrPort) bool,
+) (n int, promptAll func(reachable func(client netip.Addr) bool) error, err error) {
 	var open []Connection
 	selected := func(msg []byte, c Connection) bool {
 		ends := stale(c.Src.Addr(), c.Dest, c.Target)
@@ -134,9 +136,11 @@ func (Table) EndTCP(to netip.AddrPort, bits uint32,
 		}
 		return req
 	})
-	return n, func() (first error) {
+	return n, func(reachable func(netip.Addr) bool) (first error) {
 		for _, c := range open {
-			first = cmp.Or(first, prompt(c))
+			if reachable(c.Src.Addr()) {
+				first = cmp.Or(first, prompt(c))
+			}
 		}
 		return first
 	}, err
