@@ -5,14 +5,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
-	"github.com/insomniacslk/dhcp/dhcpv4/nclient4"
 
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
@@ -167,8 +165,7 @@ func (l *listener) probe() {
 	}
 	m, err := dhcpv4.NewDiscovery(n.VTEPMAC, dhcpv4.WithBroadcast(true))
 	if err == nil {
-		conn := nclient4.NewBroadcastUDPConn(l.sock.Conn, &net.UDPAddr{IP: net.IPv4zero, Port: clientPort})
-		_, err = conn.WriteTo(m.ToBytes(), &net.UDPAddr{IP: net.IPv4bcast, Port: serverPort})
+		err = l.sock.broadcast(m)
 	}
 	if err != nil {
 		l.server.opt.Logger.Debug("dhcp probe not sent", "network", sc.Network, "err", err)

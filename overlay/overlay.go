@@ -60,6 +60,8 @@ type Options struct {
 	// Guard starts a process that calls GuardUplinks, and outlives this one. Nil: cards with addresses
 	// of the host stay as they are.
 	Guard func() error
+	// Renew prolongs the DHCP leases of uplinks. It is required with Guard.
+	Renew RenewFunc
 	// Explain adds to the error of a socket who has its port. Nil: nobody is named.
 	Explain func(error) error
 	// Namespaces returns the paths of the workloads' network namespaces. Nil: only those with a process are found.
@@ -77,6 +79,8 @@ type Overlay struct {
 	sysctls     sysctlLog
 	shared      []string // see noteForwardingUse
 	cards       cards
+	leases      leaseRenewals
+	part        *supervise.Part
 	guard       func() error
 	gate        func(context.Context, uint64) error
 	ports       portLog
@@ -103,7 +107,6 @@ type Overlay struct {
 	// observedRanges are those of observed.Overlaps.
 	observedRanges []Range
 	problems       []Problem // of the plan of the last pass
-	leaseNotes     []string  // see LeaseNotes
 	misfits        []misfit  // when the kernel was last observed
 	tried          *Plan     // in the last pass; nil: there was none
 	drift          int       // operations that undid changes of others, since the start
@@ -116,10 +119,15 @@ func New(o Options) (*Overlay, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+	if o.Part == nil {
+		o.Part = supervise.New("overlay", o.Logger)
+	}
 	ov := &Overlay{
 		kernel:      o.Kernel,
 		log:         o.Logger,
 		cards:       cards{o.StateDir},
+		leases:      leaseRenewals{renew: o.Renew, wake: make(chan struct{}, 1)},
+		part:        o.Part,
 		guard:       o.Guard,
 		gate:        o.Gate,
 		sysctls:     sysctlsIn(o.StateDir),
@@ -189,6 +197,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 			o.loop.Wake()
 		})
 	})
+	watch.Go(func() { _ = o.part.Loop(ctx, o.keepLeases) }) // it ends without an error
 	defer watch.Wait()
 	return o.loop.Run(ctx)
 }
@@ -301,10 +310,7 @@ func (o *Overlay) apply(ctx context.Context, p *Plan) (ops int, obs Observed, er
 		"that nodenet owns", maxPasses)
 }
 
-var (
-	overlayIncomplete = health.Failure("overlay-incomplete")
-	uplinkLease       = health.Warning("uplink-lease")
-)
+var overlayIncomplete = health.Failure("overlay-incomplete")
 
 // Status returns the state after the last pass. A plan's problems count as an
 // error, though the rest of the plan is applied.
@@ -321,7 +327,7 @@ func (o *Overlay) Status() health.Report {
 		peers, routes := o.tried.peers()
 		s.Summary = fmt.Sprintf("%s, %s, %s", word.Count(peers, "peer"), word.Count(routes, "route"), drift)
 	}
-	s.AddEach(uplinkLease, o.leaseNotes, "")
+	o.leases.report(&s)
 	for _, p := range o.problems {
 		if p.Code != nil {
 			s.Add(p.Code, p.Network, p.Text, p.Fix)

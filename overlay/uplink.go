@@ -75,18 +75,13 @@ func (o *Overlay) uplinks(p *Plan) (problems []Problem, err error) {
 		return nil, nil
 	}
 	o.hadUplinks = true // look for those of an earlier process or plan
-	var notes []string
 	err = o.cards.edit(func(all map[string]*card, save func() error) error {
 		var errs []error
 		for _, u := range p.Uplinks {
 			if err := o.uplink(k, u, all, save); err != nil {
 				errs = append(errs, fmt.Errorf("make %s the uplink of %s: %w", u.Dev, u.Bridge, err))
 			}
-			c := all[u.Dev]
-			if c != nil && !c.Returned {
-				notes = append(notes, c.leaseNotes(u.Dev)...)
-			}
-			switch {
+			switch c := all[u.Dev]; {
 			case c == nil:
 			case c.Returned:
 				problems = append(problems, Problem{Text: fmt.Sprintf("%s has its addresses back, because nobody confirmed that this "+
@@ -102,16 +97,9 @@ func (o *Overlay) uplinks(p *Plan) (problems []Problem, err error) {
 			}
 		}
 		o.hadUplinks = len(all) > 0
+		o.leases.follow(all)
 		return errors.Join(errs...)
 	})
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, note := range notes {
-		if !slices.Contains(o.leaseNotes, note) {
-			o.log.Warn("an address of DHCP is permanent now", "detail", note)
-		}
-	}
-	o.leaseNotes = notes
 	return problems, err
 }
 
@@ -179,6 +167,7 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 	now.noteAutoconf(conf)
 	if old != nil && old.Boot == boot { // the bridge has its addresses, or was deleted with them
 		now.Up, now.Addrs, now.Routes, now.Leases = old.Up, old.Addrs, old.Routes, old.Leases
+		now.ClientID = old.ClientID
 	}
 	moved := now.take(conf, l)
 	all[u.Dev] = now
@@ -331,28 +320,34 @@ func (k *netlinkKernel) giveBack(dev string, all map[string]*card) error {
 	return err
 }
 
-// LeaseNotes tell of the addresses of uplinks that came by DHCP.
-func (o *Overlay) LeaseNotes() []string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return slices.Clone(o.leaseNotes)
-}
-
 // Confirm keeps the cards that became uplinks where they are, and tries again with those that were
-// given back. It returns their names.
-func (o *Overlay) Confirm() (kept, again []string, err error) {
+// given back. It returns their names. It refuses a card whose DHCP lease cannot be renewed.
+func (o *Overlay) Confirm(ctx context.Context) (kept, again []string, err error) {
+	// A pass may be moving a card, and has its lease once the records are free.
+	if err := o.cards.edit(func(map[string]*card, func() error) error { return nil }); err != nil {
+		return nil, nil, err
+	}
+	o.renewLeases(ctx, func(l movedLease) bool { return l.unconfirmed && (l.due.IsZero() || l.err != nil) })
+	if err := ctx.Err(); err != nil {
+		return nil, nil, err
+	}
 	err = o.cards.edit(func(all map[string]*card, _ func() error) error {
+		var refusals []error
 		for _, dev := range slices.Sorted(maps.Keys(all)) {
 			switch c := all[dev]; {
 			case c.Returned:
 				again = append(again, dev)
 				delete(all, dev)
 			case c.pending():
+				if err := o.leases.refusal(dev); err != nil {
+					refusals = append(refusals, err)
+					continue
+				}
 				kept = append(kept, dev)
 				c.Until = time.Time{}
 			}
 		}
-		return nil
+		return errors.Join(refusals...)
 	})
 	o.loop.Wake()
 	return kept, again, err

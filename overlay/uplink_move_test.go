@@ -24,6 +24,7 @@ type uplinkHost struct {
 	*testNS
 	router *testNS
 	o      *Overlay
+	server leaseServer
 }
 
 func (n *testNS) sh(script string) (out string) {
@@ -49,7 +50,7 @@ func newUplinkHost(t *testing.T, script string) *uplinkHost {
 	h.router.sh("ip link set eth0 up; ip link set eth1 up")
 	h.sh("ip link set eth0 address 02:00:00:00:00:11 up; ip link set eth1 up\n" + script)
 	h.do(func() (err error) {
-		h.o, err = New(Options{StateDir: t.TempDir(), Guard: func() error { return nil }})
+		h.o, err = New(Options{StateDir: t.TempDir(), Guard: func() error { return nil }, Renew: h.server.renew})
 		return err
 	})
 	t.Cleanup(h.o.Close)
@@ -59,6 +60,12 @@ func newUplinkHost(t *testing.T, script string) *uplinkHost {
 // plan makes cards the uplinks of nn-lan, and confirms them. Without cards there is no such bridge.
 func (h *uplinkHost) plan(cards ...string) {
 	h.t.Helper()
+	if err := h.tryPlan(cards...); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h *uplinkHost) tryPlan(cards ...string) error {
 	p := &Plan{}
 	for _, dev := range cards {
 		p.Links = []link.Link{{Name: "nn-lan", Network: "lan", Kind: link.Bridge{}, MTU: 1500, MAC: "02:00:00:00:00:11",
@@ -66,9 +73,8 @@ func (h *uplinkHost) plan(cards ...string) {
 		p.Uplinks = append(p.Uplinks, Uplink{dev, "nn-lan"})
 	}
 	_, err := h.o.pass(h.t.Context(), p, 0)
-	if _, _, e := h.o.Confirm(); errors.Join(err, e) != nil {
-		h.t.Fatal(err, e)
-	}
+	_, _, refused := h.o.Confirm(h.t.Context())
+	return errors.Join(err, refused)
 }
 
 // has lists all addresses and routes, with CARD for a link.
@@ -153,24 +159,6 @@ func TestUplinkOfAnEarlierBoot(t *testing.T) {
 	h.plan()
 	if d := cmp.Diff(want, h.has("eth0")); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
-	}
-}
-
-func TestUplinkWithLease(t *testing.T) {
-	h := newUplinkHost(t, "ip address add 192.168.1.11/24 dev eth0 valid_lft 86400 preferred_lft 86400")
-	h.plan("eth0")
-	h.want("ip -4 address show nn-lan", "valid_lft forever")
-	if s := h.o.Status().Line(); !strings.Contains(s.Detail, "192.168.1.11 came by DHCP") {
-		t.Errorf("status %+v", s)
-	}
-	h.plan()
-	h.want("ip -4 address show eth0", `dynamic eth0\s+valid_lft 8\d{4}sec`)
-
-	h.plan("eth0")
-	h.sh("ip address change 192.168.1.11/24 dev nn-lan valid_lft 600 preferred_lft 600") // a DHCP client there
-	h.plan("eth0")
-	if notes := h.o.LeaseNotes(); len(notes) > 0 {
-		t.Errorf("with a DHCP client on the bridge: %q", notes)
 	}
 }
 

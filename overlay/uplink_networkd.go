@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"encoding/hex"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,18 @@ import (
 
 // networkdLinks has systemd-networkd's state of each link, by index.
 const networkdLinks = "/run/systemd/netif/links"
+
+// networkdLeases has the DHCPv4 lease of each link, by index.
+const networkdLeases = "/run/systemd/netif/leases"
+
+// networkdClientID returns the identifier with which systemd-networkd has leased a link's address, or nil.
+func networkdClientID(leases string, index int) []byte {
+	id, err := hex.DecodeString(assignments(filepath.Join(leases, strconv.Itoa(index)))["CLIENTID"])
+	if err != nil || len(id) == 0 {
+		return nil
+	}
+	return id
+}
 
 // networkdReadsRAs reports whether systemd-networkd reads a link's router advertisements, by systemd.network(5). The
 // kernel does not show that before the first one has come. managed is false if networkd does not configure the link.

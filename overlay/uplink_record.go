@@ -27,7 +27,9 @@ type card struct {
 	Routes []hostRoute    `json:"routes,omitempty"`
 	// Leases are those of Addrs that came by DHCP, with their ends.
 	Leases map[netip.Prefix]time.Time `json:"leases,omitempty"`
-	Boot   string                     `json:"boot"`
+	// ClientID is the identifier under which the DHCP server has the IPv4 lease; empty: none, or not known.
+	ClientID []byte `json:"clientID,omitempty"`
+	Boot     string `json:"boot"`
 	// Until is when the card is given back; zero: somebody has confirmed, or need not.
 	Until    time.Time `json:"until,omitzero"`
 	Returned bool      `json:"returned,omitempty"` // nobody has confirmed
@@ -89,7 +91,7 @@ func (c *card) keep(conf linkConfig, l netlink.Link) {
 }
 
 // take is keep for the card's own configuration, and returns it for the bridge. Leased addresses do not end there:
-// their DHCP client knows only the card.
+// see uplink_lease.go.
 func (c *card) take(conf linkConfig, l netlink.Link) linkConfig {
 	c.keep(conf, l)
 	never := map[netip.Prefix]time.Time{}
@@ -102,17 +104,11 @@ func (c *card) take(conf linkConfig, l netlink.Link) linkConfig {
 		}
 		c.Leases[prefixOf(a)] = time.Now().Add(time.Duration(a.ValidLft) * time.Second).Truncate(time.Second)
 		never[prefixOf(a)] = time.Time{}
+		if id := networkdClientID(networkdLeases, l.Attrs().Index); id != nil {
+			c.ClientID = id
+		}
 	}
 	return conf.withLeases(never)
-}
-
-// leaseNotes tell of the addresses that nobody may renew.
-func (c *card) leaseNotes(dev string) (notes []string) {
-	for _, p := range slices.SortedFunc(maps.Keys(c.Leases), netip.Prefix.Compare) {
-		notes = append(notes, fmt.Sprintf("%s came by DHCP, and the DHCP client of %s may be unable to renew it on %s: "+
-			"it stays there for good, so reserve it in the DHCP server", p.Addr(), dev, c.Bridge))
-	}
-	return notes
 }
 
 // recorded returns what the record has beyond a configuration of the link l.

@@ -86,7 +86,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		HostChanged: func() {
 			_ = n.host.look() // the status shows an error
 			reconcile.Wake(n.taken)
-		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir),
+		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir), Renew: renewLease,
 		OtherLink:  func(name string) { n.lb.LinkChanged(name); n.moves.Relinked() },
 		Namespaces: n.namespaces,
 		Gate:       func(ctx context.Context, rev uint64) error { return n.lb.WaitFilters(ctx, rev) },

@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
+	"time"
 
 	"nodenet/api"
+	"nodenet/dhcp"
 	"nodenet/overlay"
 )
 
@@ -46,15 +49,19 @@ func GuardUplinks(ctx context.Context, o Options, now bool) error {
 	return overlay.GuardUplinks(ctx, dir, now)
 }
 
+// renewLease renews an uplink's lease under the host's name, as the host's own DHCP client would.
+func renewLease(ctx context.Context, l overlay.UplinkLease) (time.Duration, []byte, error) {
+	hostname, _ := os.Hostname() // without it, none is sent
+	label, _, _ := strings.Cut(hostname, ".")
+	return dhcp.HostLease{Link: l.Bridge, Addr: l.Addr, MAC: l.MAC, Hostname: label, ClientIDs: l.ClientIDs}.Renew(ctx)
+}
+
 // confirm keeps network cards as uplinks.
-func (n *Node) confirm(_ context.Context, _ api.Empty) (*api.Changes, error) {
-	kept, again, err := n.overlay.Confirm()
+func (n *Node) confirm(ctx context.Context, _ api.Empty) (*api.Changes, error) {
+	kept, again, err := n.overlay.Confirm(ctx)
 	done := &api.Changes{}
 	for _, dev := range kept {
 		done.Operations = append(done.Operations, dev+" stays an uplink")
-	}
-	if len(kept) > 0 {
-		done.Operations = append(done.Operations, n.overlay.LeaseNotes()...)
 	}
 	for _, dev := range again {
 		done.Operations = append(done.Operations, dev+" becomes an uplink again: run `nodectl confirm` once more to keep it")
