@@ -28,6 +28,9 @@ type policyClass struct {
 	named []namedPeer // destinations with named ports
 	// known are the groups that it admits, with their ports.
 	known map[*group]allowed
+	// within has the stored policies that also isolate the endpoints of a label's class; nil: there are none. It is not
+	// in the kernel. A label has no prefixes, so narrowing the elements of its peers is enough.
+	within *policyClass
 }
 
 // classPeer is a peer with the namespace of the policy that has it.
@@ -121,18 +124,35 @@ func groupKey(e *state.Endpoint) string {
 // admits notes what a class allows for a group, and reports whether that is
 // anything.
 func (c *policyClass) admits(g *group) bool {
-	var a allowed
-	for _, p := range c.peers {
-		if p.Is(p.namespace, g.sample.Namespace, g.sample.Labels) {
-			a = a.and(p.allowed)
-		}
-	}
+	a := c.portsOf(g)
 	hasPort := func(p namedPeer) bool { return len(spec.ResolvePorts(p.ports, g.sample.Ports)) > 0 }
 	if a == "" && !slices.ContainsFunc(c.named, hasPort) {
 		return false
 	}
 	c.known[g], g.classes[c] = a, struct{}{}
 	return true
+}
+
+// portsOf returns what a class allows for a group by its namespace and labels.
+func (c *policyClass) portsOf(g *group) (a allowed) {
+	for _, p := range c.peers {
+		if p.Is(p.namespace, g.sample.Namespace, g.sample.Labels) {
+			a = a.and(p.allowed)
+		}
+	}
+	return a
+}
+
+// allows returns all that a class of ingress rules allows for a client. Its group may be nil.
+func (c *policyClass) allows(client netip.Addr, g *group, isNode bool) allowed {
+	a := at(c.nets, client)
+	if isNode {
+		a = a.and(c.nodes)
+	}
+	if g != nil {
+		a = a.and(c.portsOf(g))
+	}
+	return a
 }
 
 // namedPorts returns what named ports allow at an address of a group.

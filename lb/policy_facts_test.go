@@ -183,6 +183,10 @@ func TestClosedUntilKnown(t *testing.T) {
 		want     string // what passes
 	}{
 		"no policy":           {want: "in out dns"},
+		"Docker, no policy":   {kind: state.EndpointDocker, want: "out dns"},
+		"Podman, no policy":   {kind: state.EndpointPodman, want: "out dns"},
+		"Podman, egress":      {kind: state.EndpointPodman, policies: []spec.Policy{{Namespace: "x", Selector: db, DenyEgress: true}}, want: "dns"},
+		"Docker, open to all": {kind: state.EndpointDocker, policies: []spec.Policy{{Namespace: "x", Ingress: port(80)}}, want: "out dns"},
 		"another namespace":   {policies: []spec.Policy{{Namespace: "y", DenyIngress: true}}, want: "in out dns"},
 		"ingress":             {policies: []spec.Policy{{Namespace: "x", Selector: db, Ingress: port(80)}}, want: "out dns"},
 		"egress":              {policies: []spec.Policy{{Namespace: "x", Selector: db, DenyEgress: true}}, want: "in dns"},

@@ -109,6 +109,10 @@ func (w *policyWorld) mutate(t *rapid.T) {
 		if network == "pods" && rapid.Bool().Draw(t, "v6") {
 			e.Addrs = append(e.Addrs, netip.MustParseAddr(fmt.Sprintf("fd00:10:244::%x", i%2<<8|i)))
 		}
+		if rapid.IntRange(0, 7).Draw(t, "pending") == 0 {
+			e.Kind = state.EndpointDocker
+			e.Container = &state.Container{Pending: true}
+		}
 		w.endpoints[id] = e
 	case what < 9: // a policy
 		p := &spec.Policy{Namespace: ns("a", "b"), Name: rapid.SampledFrom([]string{"p", "q"}).Draw(t, "policy"),
@@ -153,6 +157,9 @@ func (w *policyWorld) mutate(t *rapid.T) {
 			return out
 		}
 		p.Ingress, p.Egress = rules(), rules()
+		if rapid.IntRange(0, 2).Draw(t, "of a label") == 0 {
+			p = asLabel(p)
+		}
 		w.policies[p.Key()] = p
 	default:
 		if w.nodes = slices.Clone(w.nodes); len(w.nodes[1].Blocks) > 1 {
@@ -161,6 +168,19 @@ func (w *policyWorld) mutate(t *rapid.T) {
 			w.nodes[1].Blocks = append(slices.Clone(w.nodes[1].Blocks), state.Block{Network: "pods", Prefix: pfx("10.244.2.0/24")})
 		}
 	}
+}
+
+// asLabel returns what the policy of a label can have of another: ingress rules with peers that are no prefixes.
+func asLabel(p *spec.Policy) *spec.Policy {
+	label := &spec.Policy{Namespace: p.Namespace, Name: "label@0", Source: spec.FromLabel, Selector: p.Selector, DenyIngress: true}
+	for _, r := range p.Ingress {
+		r.Peers = slices.DeleteFunc(r.Peers, func(peer spec.PolicyPeer) bool { return peer.Prefix.IsValid() })
+		if len(r.Peers) == 0 {
+			r.Peers = []spec.PolicyPeer{{Namespace: p.Namespace}, {Node: true}}
+		}
+		label.Ingress = append(label.Ingress, r)
+	}
+	return label
 }
 
 // allowedHere reports whether this node's rules should let a connection through:

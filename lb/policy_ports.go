@@ -82,6 +82,25 @@ func (a allowed) and(b allowed) allowed {
 	return allow(append(a.ranges(), b.ranges()...))
 }
 
+// within returns the intersection of both.
+func (a allowed) within(b allowed) allowed {
+	switch {
+	case a == anything:
+		return b
+	case b == anything:
+		return a
+	}
+	var common []portRange
+	for _, x := range a.ranges() {
+		for _, y := range b.ranges() {
+			if x.proto == y.proto && x.first <= y.last && y.first <= x.last {
+				common = append(common, portRange{x.proto, max(x.first, y.first), min(x.last, y.last)})
+			}
+		}
+	}
+	return allow(common)
+}
+
 // allPorts is the number that anything has in the kernel.
 const allPorts = 1
 

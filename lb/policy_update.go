@@ -69,7 +69,7 @@ func (ix *policyIndex) update(a netip.Addr) {
 			if mac, ok := parseMAC(first.MAC); ok {
 				add(setPolicedMACs, nft.Key(nil).Ether(mac), nil, "")
 			}
-		} else if first.Kind != state.EndpointDevice { // all its packets are routed
+		} else if first.Kind != state.EndpointDevice && !first.Pending() { // all packets of a device are routed
 			ix.uncovered[a] = struct{}{}
 		}
 	}
@@ -80,6 +80,9 @@ func (ix *policyIndex) update(a netip.Addr) {
 		}
 		if x.group != nil {
 			ok = ok.and(c.known[x.group]).and(c.namedPorts(x.group, a))
+		}
+		if c.within != nil {
+			ok = ok.within(c.within.allows(a, x.group, node))
 		}
 		if ok == "" {
 			return
@@ -183,28 +186,30 @@ func (ix *policyIndex) classify(x *address, first *state.EndpointView) {
 
 // classOf returns the class of an endpoint in a direction; nil: not isolated.
 func (ix *policyIndex) classOf(d spec.Direction, e *state.Endpoint) *policyClass {
-	var of []*spec.Policy
-	isolated := e.IsClosedPod()
-	for _, p := range ix.policies[e.Namespace] {
-		if _, isolates := p.Rules(d); !isolates || !e.MayBeSelected(p) || e.IsClosedPod() {
-			continue
-		}
-		isolated = true
-		if !p.Selects(e.Namespace, e.Labels) {
-			continue
-		}
-		if d == spec.Ingress {
-			p = p.WithIngressPorts(e.Ports)
-		}
-		of = append(of, p)
-	}
-	if !isolated {
+	is := e.IsolationBy(ix.policies[e.Namespace], d)
+	if !is.Any() {
 		return nil
 	}
+	if d == spec.Ingress {
+		for i, p := range is.Stored {
+			is.Stored[i] = p.WithIngressPorts(e.Ports)
+		}
+	}
+	of := is.Stored
+	if is.Label != nil {
+		of = []*spec.Policy{is.Label}
+	}
 	text := classText(d, of)
+	both := is.Label != nil && is.ByStored()
+	if both {
+		text += "\nwithin\n" + classText(d, is.Stored)
+	}
 	c := ix.classes[d][text]
 	if c == nil {
 		c = newClass(d, text, of)
+		if both {
+			c.within = newClass(d, "", is.Stored)
+		}
 		c.number = ix.number(d.String(), text)
 		ix.classes[d][text] = c
 		ix.addClass(c)

@@ -31,7 +31,7 @@ var DeviceGrantSettings = []Setting[Device]{
 	Each("lan", "PREFIX[@NODE]...", "a LAN or an address that it may reach, at the site of NODE (subnet router)",
 		func(d *Device) *[]SitePrefix { return &d.LANs }, parseSitePrefix),
 	Each("host_port", "PORT[-LAST][/PROTO]...", "ports of the nodes that it may reach, such as 22 for SSH",
-		func(d *Device) *[]PolicyPort { return &d.HostPorts }, parsePolicyPort),
+		func(d *Device) *[]PolicyPort { return &d.HostPorts }, ParsePolicyPort),
 	Flag("exit", "it reaches the internet through its node (exit node)", func(d *Device) *bool { return &d.Exit }),
 	One("exit_node", "NODE", "it reaches the internet through this node",
 		func(d *Device) *string { return &d.ExitNode }, nodeName),

@@ -184,7 +184,7 @@ func direction(name, preposition string, rules func(*Policy) *[]PolicyRule) Sett
 			{Name: "port", Args: "PORT[-LAST][/PROTO]...", Repeat: true,
 				Set: func(p *Policy, args []string) error {
 					for _, a := range args {
-						port, err := parsePolicyPort(a)
+						port, err := ParsePolicyPort(a)
 						if err != nil {
 							return err
 						}
@@ -275,8 +275,8 @@ func (p *PolicyPeer) words() []string {
 	return words
 }
 
-// parsePolicyPort parses PORT[-LAST][/PROTO].
-func parsePolicyPort(s string) (p PolicyPort, err error) {
+// ParsePolicyPort parses PORT[-LAST][/PROTO].
+func ParsePolicyPort(s string) (p PolicyPort, err error) {
 	number, proto, err := word.CutProtocol(s)
 	if err != nil {
 		return p, err

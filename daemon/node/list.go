@@ -142,7 +142,7 @@ func (n *Node) list() []part {
 		{name: "health", run: n.health.Run},
 		{name: "new backends", run: n.health.RunNewBackends},
 		{name: "health ports", run: n.health.RunPorts, status: ifAny(n.healthPortStatus)},
-		{name: "policies", status: ofView(n.policies.Status), handlers: n.policies.Handlers},
+		{name: "policies", run: n.policies.Run, status: ofView(n.policies.Status), handlers: n.policies.Handlers},
 		{name: "explain", handlers: n.explainer.Handlers},
 		{name: "forward", handlers: n.forwarder.Handlers},
 		{name: "return", run: n.members.RunReturn},

@@ -14,12 +14,13 @@ import (
 //
 // No node uses a backend whose policies would drop its packets. The kernel always lets a node reach its own workloads,
 // so a route could work only where its backend runs. For a route from Kubernetes, the ingress therefore obeys the
-// policies of its own node's pods too, unless the route works on all nodes only because each has a pod.
+// policies of its own node's pods too, unless the route works on all nodes only because each has a pod. It
+// always obeys a workload's own label.
 type Denial struct {
 	Policies []*spec.Policy    // that isolate the backends concerned, sorted by key
 	Nodes    []*state.NodeView // with an ingress that leaves out a backend, sorted by name
 	Unserved []*state.NodeView // those of Nodes that have no backend left
-	Closed   bool              // the route is from Kubernetes, and no node has a backend left
+	Closed   bool              // no node has a backend left, by NetworkPolicies or labels
 	Skipped  []netip.AddrPort  // the backends that the view's own node leaves out, sorted
 
 	route *spec.IngressRoute
@@ -63,7 +64,7 @@ func DenialOf(v *state.View, r *spec.IngressRoute, s *state.ServiceView) Denial 
 			served = served || a.isServed()
 		}
 	}
-	d.Closed = uniform && !served && len(d.Unserved) > 0
+	d.Closed = (uniform || slices.ContainsFunc(d.Policies, isLabel)) && !served && len(d.Unserved) > 0
 	slices.SortFunc(d.Skipped, netip.AddrPort.Compare)
 	slices.SortFunc(d.Policies, func(a, b *spec.Policy) int { return strings.Compare(a.Key(), b.Key()) })
 	return d
@@ -98,6 +99,7 @@ type routeBackend struct {
 	workload *state.EndpointView
 	network  *state.NetworkView
 	policies []*spec.Policy // that isolate it; empty: it admits all nodes
+	refuses  bool           // its label does not admit the ingress, and is the only one in policies
 }
 
 func routeBackends(v *state.View, r *spec.IngressRoute, s *state.ServiceView) (list []*routeBackend) {
@@ -123,24 +125,31 @@ func (b *routeBackend) findPolicies(v *state.View) {
 		return
 	}
 	b.network = v.Network(b.workload.Network)
+	is := b.workload.IsolationBy(v.Policies, spec.Ingress)
+	if !is.LabelAllows(b.flowFrom(netip.Addr{})) {
+		b.policies = []*spec.Policy{is.Label}
+		b.refuses = true
+		return
+	}
 	if b.network == nil || !isRouted(b.network) || b.network.Local() {
 		return
 	}
 	b.node = b.workload.Owner
-	for _, p := range v.Policies {
-		if _, isolates := p.Rules(spec.Ingress); isolates && p.Selects(b.workload.Namespace, b.workload.Labels) {
-			b.policies = append(b.policies, p)
-		}
-	}
+	b.policies = is.Stored
 	if b.admits(netip.Addr{}) { // no prefix has this address, so the rule is for all nodes
 		b.policies = nil
 	}
 }
 
+// flowFrom returns the ingress's connection from an address of a node.
+func (b *routeBackend) flowFrom(source netip.Addr) *state.PolicyFlow {
+	return &state.PolicyFlow{Peer: source, PeerIsNode: true, Destination: b.workload,
+		Protocol: word.ProtocolNumber("tcp"), Port: b.addr.Port()}
+}
+
 // admits reports whether a rule allows TCP from an address of a node.
 func (b *routeBackend) admits(source netip.Addr) bool {
-	flow := state.PolicyFlow{Peer: source, PeerIsNode: true, Destination: b.workload,
-		Protocol: word.ProtocolNumber("tcp"), Port: b.addr.Port()}
+	flow := b.flowFrom(source)
 	return slices.ContainsFunc(b.policies, func(p *spec.Policy) bool { return flow.AllowedBy(p, spec.Ingress) >= 0 })
 }
 
@@ -161,13 +170,15 @@ func accessOf(v *state.View, n *state.NodeView, backends []*routeBackend, outsid
 	var network *state.NetworkView
 	var sources []netip.Addr // on that network
 	for _, b := range backends {
-		if len(b.policies) > 0 && b.network != network {
+		if len(b.policies) > 0 && !b.refuses && b.network != network {
 			network = b.network
 			sources = SourcesOn(v, n, network)
 		}
 		isAdmitted := func(source netip.Addr) bool { return source.Is4() == b.addr.Addr().Is4() && b.admits(source) }
 		switch {
 		case outside == spec.PolicyLocal && b.node != n.ID:
+		case b.refuses:
+			a.denied = append(a.denied, b)
 		case len(b.policies) == 0 || slices.ContainsFunc(sources, isAdmitted):
 			a.admitted++
 		case b.node == n.ID:

@@ -21,9 +21,12 @@ func (d *Denial) TextWith(networkPolicy func(*spec.Policy) string) string {
 	}
 	var names []string
 	for _, p := range d.Policies {
-		if isMirrored(p) {
+		switch {
+		case isMirrored(p):
 			names = append(names, "NetworkPolicy "+networkPolicy(p))
-		} else {
+		case isLabel(p):
+			names = append(names, state.LabelOf(p).Title())
+		default:
 			names = append(names, "policy "+p.FullName())
 		}
 	}
@@ -42,6 +45,9 @@ func (d *Denial) TextWith(networkPolicy func(*spec.Policy) string) string {
 
 // Fix says how to admit the ingress.
 func (d *Denial) Fix() string {
+	if slices.ContainsFunc(d.Policies, isLabel) {
+		return "add `ingress` to the label " + state.LabelAllowFrom + ", and create the workload again"
+	}
 	if !slices.ContainsFunc(d.Policies, isMirrored) {
 		return "add an ingress rule with `from node` to the policy"
 	}
@@ -50,6 +56,8 @@ func (d *Denial) Fix() string {
 }
 
 func isMirrored(p *spec.Policy) bool { return p.Source == spec.FromKubernetes }
+
+func isLabel(p *spec.Policy) bool { return p.Source == spec.FromLabel }
 
 func nodeNames(nodes []*state.NodeView) string {
 	var names []string

@@ -29,6 +29,7 @@ func emptyView(self NodeID) *View {
 	v.selecting, v.nodePorts = newTree(compareSelecting), newTree(compareWantedPorts)
 	v.clients, v.workloads = newTree(compareClients), newTree(compareWorkloads)
 	v.explicit = newTree(compareExplicit)
+	v.protected = newTree(compareProtected)
 	v.refused, v.invalid, v.ownership = newTree(compareRefusals), newTree(compareIDs), &ownership{}
 	return v
 }
@@ -58,6 +59,7 @@ type dirty struct {
 	blocks    []edit
 
 	names, hosts, policies, ingress, publishes []string // keys, in any order and repeated
+	labelPolicies                              []string // likewise
 
 	forgotten                                bool // a node was forgotten, or a forgotten one wrote
 	devices, trust, pins, dns, kubernetes    bool
@@ -123,6 +125,7 @@ func (v *View) clone() *View {
 	c.further, c.selecting, c.nodePorts = v.further.clone(), v.selecting.clone(), v.nodePorts.clone()
 	c.clients, c.workloads = v.clients.clone(), v.workloads.clone()
 	c.explicit = v.explicit.clone()
+	c.protected = v.protected.clone()
 	c.external = v.external.clone()
 	c.refused, c.invalid, c.sited = v.refused.clone(), v.invalid.clone(), v.sited.clone()
 	return &c

@@ -60,6 +60,7 @@ func (d *derivation) endpointsStep() {
 			}
 			d.markServicesOf(is)
 		}
+		d.indexProtected(was, is)
 		for _, p := range FindOwn[spec.Publish](d.sn, ByWorkload(cmp.Or(is, was).ID)) {
 			d.dirty.publishes = append(d.dirty.publishes, p.Key())
 		}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -15,12 +16,36 @@ func policyChanged(d *derivation, e edit) { d.dirty.policies = append(d.dirty.po
 
 func byPolicyKey(a, b *spec.Policy) int { return strings.Compare(a.Key(), b.Key()) }
 
-// policiesStep updates the dirty policies.
+// policiesStep updates the dirty policies: the stored ones, and those of labels.
 func (d *derivation) policiesStep() {
-	d.changed.Policies = d.policies.update(d, d.dirty.policies, (*spec.Policy).Key,
+	d.policies.update(d, d.dirty.policies, (*spec.Policy).Key,
 		func(p spec.Policy) spec.Policy { p.Source = ""; return p },
 		func(p *spec.Policy) string { return "policy " + p.FullName() })
-	d.Policies = d.policies.list
+	d.markLabelPolicies()
+	keys := slices.Concat(d.dirty.policies, d.dirty.labelPolicies)
+	d.Policies, d.changed.Policies = spliced(d.Policies, keys, (*spec.Policy).Key,
+		func(key string, was []*spec.Policy) []*spec.Policy {
+			p := cmp.Or(d.storedPolicyAt(key), d.labelPolicyAt(key))
+			switch {
+			case p == nil:
+				return nil
+			case len(was) > 0 && sameValue(was[0], p):
+				return was
+			}
+			return []*spec.Policy{p}
+		})
+}
+
+// storedPolicyAt returns the policy with a key, or nil. A record from a label only closes workloads on the nodes that
+// lack FeatureAllowFrom.
+func (v *View) storedPolicyAt(key string) *spec.Policy {
+	i, found := slices.BinarySearchFunc(v.policies.list, key, func(p *spec.Policy, key string) int {
+		return strings.Compare(p.Key(), key)
+	})
+	if !found || v.policies.list[i].Source == spec.FromLabel {
+		return nil
+	}
+	return v.policies.list[i]
 }
 
 // declarations are what nodes and commands declare of a kind. Both lists are sorted by key, and shared between views.

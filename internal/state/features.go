@@ -36,7 +36,10 @@ func NewRule(name, effect string) Feature { return Feature{Name: name, Setting: 
 // features returns what was added since the baseline. A new field that older nodes must not ignore is a row here. So is
 // a new value of an old field. If Nodefiles or labels can declare the kind, it needs a closed form too: see closedForm.
 func features() []Feature {
-	return []Feature{NewRule(FeatureClosedByDefault, "narrower trust and automatic encryption")}
+	return []Feature{
+		NewRule(FeatureClosedByDefault, "narrower trust and automatic encryption"),
+		NewRule(FeatureAllowFrom, "the label `"+LabelAllowFrom+"` on each node"),
+	}
 }
 
 // Features returns the names of this node's features.

@@ -42,7 +42,7 @@ func CutLabel(label string) (base, suffix string) {
 
 // labelNames are the labels that nodenet reads, without their domain.
 var labelNames = sync.OnceValue(func() []string {
-	names := []string{LabelService, LabelIngress, LabelWeight, LabelSearch}
+	names := []string{LabelService, LabelIngress, LabelWeight, LabelSearch, LabelAllowFrom}
 	for label := range spec.Labels(LabelService, spec.ServiceSettings) {
 		names = append(names, label)
 	}

@@ -96,6 +96,7 @@ type View struct {
 	clients   tree[client]  // attachments that use DHCP, and leases
 	workloads tree[workloadOf]
 	explicit  tree[explicitAt]
+	protected tree[protected]
 	invalid   tree[*Record]  // by ID
 	refused   tree[*Refusal] // endpoints, leases and services
 	ownership *ownership

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -93,6 +94,8 @@ func endAt(v *state.View, a netip.Addr) end {
 	return e
 }
 
+const untilLabels = " (until its labels arrive)"
+
 // evaluate applies the policies of one end, self, to a connection with peer.
 func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port uint16) (s api.PolicySide) {
 	e := self.endpoint
@@ -104,8 +107,16 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 		s.Allowed, s.By = true, "itself"
 		return s
 	}
-	if e.IsClosedPod() {
-		s.Isolated = []string{"Kubernetes (until its labels arrive)"}
+	is := e.IsolationBy(v.Policies, d)
+	switch {
+	case e.IsClosedPod():
+		s.Isolated = []string{"Kubernetes" + untilLabels}
+		return s
+	case is.Unknown:
+		s.Isolated = []string{"default" + untilLabels}
+		return s
+	case !is.Any():
+		s.Allowed, s.By = true, "no policy for its "+d.String()
 		return s
 	}
 	flow := state.PolicyFlow{Peer: peer.addr, PeerWorkload: peer.endpoint, PeerIsNode: len(peer.nodes) > 0,
@@ -113,21 +124,32 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 	if d == spec.Egress {
 		flow.Destination = peer.endpoint
 	}
-	for _, p := range v.Policies {
-		if _, isolates := p.Rules(d); !isolates || !e.MayBeSelected(p) {
-			continue
+	// After a denial, Isolated names only what denies.
+	labelAllows := is.LabelAllows(&flow)
+	storedAllow := is.StoredAllow(&flow, d)
+	s.Allowed = labelAllows && storedAllow
+	var by []string
+	if is.Label != nil && (s.Allowed || !labelAllows) {
+		s.Isolated = append(s.Isolated, state.LabelOf(is.Label).Title())
+		by = append(by, s.Isolated[0])
+	}
+	if s.Allowed || !storedAllow {
+		for _, p := range is.Stored {
+			s.Isolated = append(s.Isolated, p.FullName())
 		}
-		if !p.Selects(e.Namespace, e.Labels) {
-			s.Isolated = append(s.Isolated, p.FullName()+" (until its labels arrive)")
-			continue
-		}
-		s.Isolated = append(s.Isolated, p.FullName())
-		if i := flow.AllowedBy(p, d); i >= 0 && !s.Allowed {
-			s.Allowed, s.By = true, fmt.Sprintf("policy %s, %s %d", p.FullName(), d, i+1)
+		for _, p := range is.Awaited {
+			s.Isolated = append(s.Isolated, p.FullName()+untilLabels)
 		}
 	}
-	if len(s.Isolated) == 0 {
-		s.Allowed, s.By = true, "no policy for its "+d.String()
+	if !s.Allowed {
+		return s
 	}
+	for _, p := range is.Stored {
+		if i := flow.AllowedBy(p, d); i >= 0 {
+			by = append(by, fmt.Sprintf("policy %s, %s %d", p.FullName(), d, i+1))
+			break
+		}
+	}
+	s.By = strings.Join(by, ", and ")
 	return s
 }

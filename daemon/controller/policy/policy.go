@@ -99,6 +99,10 @@ func (c *Policies) Remove(ctx context.Context, name string) error {
 // RemoveOps returns the changes of Remove.
 func (c *Policies) RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error) {
 	key := spec.KeyOf(name)
+	for e := range sn.View().Protected(key) {
+		return nil, api.Errorf(api.CodeReadOnly, "policy %s is declared by the label %s of %s: remove it there", name,
+			state.LabelAllowFrom, e.Title())
+	}
 	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindPolicy, Key: key}) {
 		if err := c.inNodefile(sn, key, name, "remove"); err != nil {
 			return nil, err

@@ -124,17 +124,23 @@ func (w *workloads) remove(e *state.EndpointView) {
 	}
 }
 
-// count returns how many workloads have all labels of a selector. w may be nil.
-func (w *workloads) count(selector map[string]string) (n int) {
-	if w == nil {
-		return 0
-	}
+// candidates returns the workloads with the rarest label of a selector.
+func (w *workloads) candidates(selector map[string]string) endpoints {
 	fewest := w.all
 	for k, v := range selector {
 		if with := w.byLabel[k][v]; len(with) <= len(fewest) {
 			fewest = with
 		}
 	}
+	return fewest
+}
+
+// count returns how many workloads have all labels of a selector. w may be nil.
+func (w *workloads) count(selector map[string]string) (n int) {
+	if w == nil {
+		return 0
+	}
+	fewest := w.candidates(selector)
 	if len(selector) <= 1 {
 		return len(fewest)
 	}
@@ -164,6 +170,9 @@ func (c *census) describe(p *spec.Policy) api.Policy {
 	w := c.namespaces[p.Namespace]
 	if p.Source == spec.FromKubernetes { // it is common there that a policy selects nothing
 		return api.Policy{Policy: *p, Selects: w.selected(p)}
+	}
+	if p.Source == spec.FromLabel {
+		return c.describeLabel(p)
 	}
 	out := api.Policy{Policy: *p, Selects: w.count(p.Selector)}
 	warn := func(format string, args ...any) {
@@ -283,6 +292,10 @@ var policyIneffective = health.Warning("policy-ineffective")
 // be older than its workloads.
 func (c *Policies) Status(v *state.View) (r health.Report) {
 	for _, p := range c.describe(v, v.Policies...) {
+		if p.Source == spec.FromLabel {
+			reportLabel(&r, v, &p)
+			continue
+		}
 		for _, w := range p.Warnings {
 			r.Add(policyIneffective, p.FullName(), p.FullName()+": "+w, "compare `nodectl policy ls` with `nodectl endpoints`")
 		}

@@ -156,7 +156,7 @@ func (x *Explainer) address(ctx context.Context, v *state.View, a netip.Addr) (s
 	if err != nil {
 		return "", nil, err
 	}
-	steps = owner(o)
+	steps = append(owner(o), allowFrom(v, v.WorkloadAt(a))...)
 	node := nodeOf(v, a, o.Network)
 	remote := node != "" && node != x.Self
 	if remote {

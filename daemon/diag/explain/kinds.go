@@ -127,6 +127,8 @@ func (x *Explainer) policy(ctx context.Context, v *state.View, t *api.Trail) err
 			switch rules, isolates := p.Rules(d); {
 			case !isolates:
 				t.Steps = append(t.Steps, ok(d.String(), "not limited by this policy"))
+			case p.Source == spec.FromLabel:
+				t.Steps = append(t.Steps, labelSteps(v, &p.Policy)...)
 			case len(rules) == 0:
 				t.Steps = append(t.Steps, ok(d.String(), "denied, unless another policy allows it"))
 			default:

@@ -283,7 +283,9 @@ func (in *inquiry) checkPolicy(ctx context.Context, d destination, src netip.Add
 	case !r.Egress.Allowed:
 		in.add(denies(r.Egress, "egress", cmp.Or(r.Ingress.Endpoint, to.Addr().String())))
 	case !r.Ingress.Allowed:
-		in.add(denies(r.Ingress, "ingress", in.client.name))
+		step := denies(r.Ingress, "ingress", in.client.name)
+		step.Fix = cmp.Or(labelFix(in.v.WorkloadAt(r.To.Addr()), r.Ingress), step.Fix)
+		in.add(step)
 	case r.Differs:
 		k := r.Kernel[slices.IndexFunc(r.Kernel, func(k api.PolicyKernel) bool { return k.Differs })]
 		in.add(fail("policy", "see the line lb of `nodectl status` on "+k.Node,
