@@ -80,6 +80,9 @@ func TestSystemCompose(t *testing.T) {
 	page.Follow("HTTPS")
 	page.authority = first.Run("nodectl ingress ca")
 	page.Follow("Protect the database")
+	first.Until("docker compose -p staging exec api nc -w 2 db 5432 </dev/null")
+	first.Run("docker run --rm --network staging bb sh -c '! nc -w 2 10.211.0.200 5432 </dev/null'")
+	first.Run("docker compose -p staging --profile db down -v; nodectl network rm staging")
 	first.Run("docker compose exec db psql -U postgres -c \"create table orders as select 'kept' as what\"")
 
 	first.Until("nodectl explain shop-api-1")
@@ -99,6 +102,8 @@ func TestSystemCompose(t *testing.T) {
 	page.Follow("Prune")
 	s.Want(first.Run("docker compose exec db psql -U postgres -Atc 'select * from orders'"), `^kept$`)
 	first.Run("docker network ls | grep -E '[0-9a-f]{64}'; docker compose --profile db up -d --force-recreate")
+	s.Want(first.Run("nodectl endpoints"), `^shop-db-1\S* +10\.210\.0\.200\b`)
+	s.Reject(last.Run("docker ps -a"), "shop-db")
 	first.Run("docker network create -d nodenet --ipam-driver nodenet --internal back")
 	first.Until("! docker network ls | grep -E '[0-9a-f]{64}'")
 	first.Run("docker run -d --init --network back -l nodenet.io/service=hidden:80 bb httpd -f")
