@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"nodenet/spec"
@@ -40,7 +41,9 @@ func (c AllowedClient) IsIngress() bool { return c.Project == "" && c.Name == "i
 // String returns [PROJECT/]NAME.
 func (c AllowedClient) String() string { return strings.TrimPrefix(c.Project+"/"+c.Name, "/") }
 
-var clientEntry = regexp.MustCompile(`^(?:(\*|[\w-]+)/)?(\w[\w.-]*)(?::(.+))?$`)
+var clientEntry = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?:(\*|[\w-]+)/)?(\w[\w.-]*)(?::(.+))?$`)
+})
 
 // ParseAllowFrom parses entries [PROJECT/]NAME[:PORT[-LAST][/PROTO]], separated by commas or spaces. Further ports may
 // follow a port, as in api:80,443. An empty value has no entries.
@@ -50,7 +53,7 @@ func ParseAllowFrom(value string) ([]AllowedClient, error) {
 		portText := entry
 		number, _, _ := strings.Cut(entry, "/")
 		if strings.Trim(number, "0123456789-") != "" {
-			m := clientEntry.FindStringSubmatch(entry)
+			m := clientEntry().FindStringSubmatch(entry)
 			if m == nil {
 				return nil, fmt.Errorf("%s: not [PROJECT/]NAME[:PORT]", word.Shown(entry))
 			}
