@@ -41,7 +41,33 @@ func Read(data []byte) (*Table, error) {
 	if err := t.setColumns(record{h.line, h.cells[:width]}); err != nil {
 		return nil, err
 	}
+	if err := t.checkOneVRF(records); err != nil {
+		return nil, err
+	}
 	return t, t.readRows(records)
+}
+
+// checkOneVRF refuses rows of several VRFs: one address may belong to another machine in each. An empty cell is the
+// global VRF.
+func (t *Table) checkOneVRF(records []record) error {
+	i := slices.IndexFunc(t.Columns, func(c Column) bool { return key(c.Heading) == "vrf" })
+	if i < 0 {
+		return nil
+	}
+	vrf := func(r record) string {
+		if i >= len(r.cells) {
+			return ""
+		}
+		return trim(r.cells[i])
+	}
+	for _, r := range records {
+		if first := records[0]; vrf(r) != vrf(first) {
+			return fmt.Errorf("%s: %.40q is another VRF than %.40q in line %d, and nodenet has one address space: "+
+				"export one VRF, or remove the column if their addresses do not overlap",
+				t.Columns[i].at(r.line), vrf(r), vrf(first), first.line)
+		}
+	}
+	return nil
 }
 
 // readRecords returns the records below the header, without empty ones and repetitions of the header.

@@ -151,6 +151,7 @@ func TestAccepted(t *testing.T) {
 
 // refused are files with a part of their error.
 var refused = map[string]string{
+	"IP,VRF\n10.0.0.3,\n10.0.0.3,lab\n":     `line 3, column B ("VRF"): "lab" is another`,
 	"":                                      "line 1: no header: put a row of headings",
 	"tv," + mac + ",10.0.0.3\n":             "line 1: no header",
 	"Name,Room\ntv,hall\n":                  `One of them must be "MAC" or "IP address"`,
