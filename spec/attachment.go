@@ -305,3 +305,10 @@ func DeriveMAC(purpose, id string) string {
 	mac[0] = mac[0]&^1 | 2
 	return mac.String()
 }
+
+// Labels that the CNI plugin adds.
+const (
+	LabelCNIConf = "cni.nodenet/conf" // the name of the configuration
+	// LabelCNIGiven lists the labels that a container of Podman has from the plugin, separated by blanks.
+	LabelCNIGiven = "cni.nodenet/labels"
+)

@@ -74,9 +74,10 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())
 	lans, errLANs := releaseLANs(apart)
 	networks, err4 := docker.Cleanup(ctx, socket)
+	podman, errPodman := docker.CleanupPodman(ctx, socket)
 	resolver, err5 := format1.RemoveResolverAddr()
-	return slices.Concat(names, routes, entry, rules, answers, links, networks, resolver, left, lans),
-		errors.Join(errFiles, errNames, errRoutes, errEntry, err0, err1, err2, err3, err4, err5, errLANs)
+	return slices.Concat(names, routes, entry, rules, answers, links, networks, podman, resolver, left, lans),
+		errors.Join(errFiles, errNames, errRoutes, errEntry, err0, err1, err2, err3, err4, errPodman, err5, errLANs)
 }
 
 // keepLANsApart returns the IP versions whose LANs stay apart without nodenet's own tables.

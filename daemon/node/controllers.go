@@ -190,7 +190,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Filtered:      n.lb.WaitFilters,
 		IPv6Disabled:  n.overlay.IPv6Disabled,
 		LabelsFollow: func(a *spec.Attachment) bool {
-			return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) || n.kubernetes.LabelsFollow(a)
+			return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) || n.nomad.LabelsFollow(a) ||
+				n.kubernetes.LabelsFollow(a)
 		},
 		Held: n.leases.Offered, Advertise: advertise, Boot: n.boot,
 		Resolver: n.resolver, Crashes: n.crashes, Pods: n.kubernetes,

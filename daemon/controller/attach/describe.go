@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -125,10 +126,13 @@ func (c *Attachments) described(sn *state.Snapshot, id string, d *api.Descriptio
 	slices.SortFunc(eps, func(a, b *state.Endpoint) int { return strings.Compare(a.IfName, b.IfName) })
 	taken := map[string][]string{} // by namespace: the names that lead to an earlier interface
 	for _, e := range eps {
-		if nw, ok := c.Network(sn, e.Network); ok {
+		labels := d.Labels
+		if e.Kind == state.EndpointPodman && e.Labels[spec.LabelCNIConf] != "" {
+			labels = withCNILabels(d.Labels, e.Labels) // its namespace is that of the configuration too
+		} else if nw, ok := c.Network(sn, e.Network); ok {
 			e.Namespace = cmp.Or(d.Namespace, nw.Namespace, spec.DefaultNamespace)
 		}
-		e.Name, e.Labels, e.Ports, e.Secondary = d.Name, d.Labels, d.Ports, taken[e.Namespace] != nil
+		e.Name, e.Labels, e.Ports, e.Secondary = d.Name, labels, d.Ports, taken[e.Namespace] != nil
 		names := spec.Attachment{Name: d.Name}
 		for _, alias := range slices.Concat(d.Aliases, d.NetworkAliases[e.Network]) {
 			names.AddAlias(alias)
@@ -144,6 +148,19 @@ func (c *Attachments) described(sn *state.Snapshot, id string, d *api.Descriptio
 		}
 	}
 	return eps
+}
+
+// withCNILabels adds to a container's own labels those that it has from its CNI configuration, which win.
+func withCNILabels(own, was map[string]string) map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, own)
+	for _, label := range append(strings.Fields(was[spec.LabelCNIGiven]), spec.LabelCNIConf, spec.LabelCNIGiven) {
+		delete(all, label)
+		if value, ok := was[label]; ok {
+			all[label] = value
+		}
+	}
+	return all
 }
 
 func describedContainer(e *state.Endpoint, d *api.Description) *state.Container {

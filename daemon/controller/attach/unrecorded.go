@@ -71,13 +71,16 @@ func (c *Attachments) inUse(ctx context.Context, v *state.View, i *spec.Interfac
 
 var recordsLost = health.Failure("workload-records-lost")
 
-// Status returns the line of `status` about workloads without a record.
+// Status returns the line of `status` about workloads without a record or without their labels.
 func (c *Attachments) Status() (r health.Report) {
+	c.reportUnread(&r)
 	names := slices.Sorted(maps.Keys(c.unrecorded()))
+	if len(names)+len(r.Problems) > 0 {
+		r.Name = "workloads"
+	}
 	if len(names) == 0 {
 		return r
 	}
-	r.Name = "workloads"
 	r.Add(recordsLost, "", fmt.Sprintf("the workloads behind %s have lost their records: they have no names or "+
 		"services, and their policies are no longer updated", word.List(names, 5)),
 		"restart them, or run `ip link del "+names[0]+"` and attach that one again")

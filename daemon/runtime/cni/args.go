@@ -126,6 +126,13 @@ func (v *invocation) workloadName() (name, namespace string) {
 	return name, namespace
 }
 
+// isPodman reports whether the caller is Podman 4, which sends a name but none of the other arguments of Kubernetes
+// (containers/common: getRuntimeConfig in libnetwork/cni). A container of `podman build` has a shorter ID.
+func (v *invocation) isPodman() bool {
+	return v.args["K8S_POD_NAME"] != "" && v.args["K8S_POD_NAMESPACE"] == "" && v.podUID() == "" &&
+		len(v.containerID) == 64
+}
+
 // podUID returns the UID of a pod of Kubernetes; empty: the workload is none.
 func (v *invocation) podUID() string { return v.args["K8S_POD_UID"] }
 

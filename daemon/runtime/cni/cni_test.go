@@ -233,6 +233,12 @@ func TestRequests(t *testing.T) {
 			base(func(r *api.AttachRequest) { r.Name, r.Namespace, r.Labels[spec.LabelPodUID] = "redis", "redis", "x" })},
 		{"Podman says the name twice", call{conf: `"type": "nodenet", "namespace": "lab"`, env: map[string]string{"CNI_ARGS": "K8S_POD_NAMESPACE=my_box;K8S_POD_NAME=my_box"}},
 			base(func(r *api.AttachRequest) { r.Name, r.Namespace = "my-box", "lab" })},
+		{"Podman 4 has labels to come", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "IgnoreUnknown=1;K8S_POD_NAME=db",
+			"CNI_CONTAINERID": strings.Repeat("a", 64)}},
+			base(func(r *api.AttachRequest) {
+				r.ID, r.Name, r.Kind = strings.Repeat("a", 64), "db", "podman"
+				r.Labels[spec.LabelCNIGiven] = confLabel
+			})},
 		{"Nomad names", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "NOMAD_NAMESPACE=prod;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=Web;NOMAD_ALLOC_ID=7f3c8e21-5a7e-1f0e"}},
 			base(func(r *api.AttachRequest) {
 				r.Name, r.Namespace = "web-7f3c8e21", "prod"

@@ -18,9 +18,12 @@ import (
 // kind is how the daemon's endpoints are marked that this plugin attached.
 const kind = "cni"
 
+// podmanKind is the mark of Podman's containers, whose labels the daemon reads from Podman.
+const podmanKind = "podman"
+
 // confLabel is the label by which GC tells the attachments of one
 // configuration from those of another on the same network.
-const confLabel = "cni.nodenet/conf"
+const confLabel = spec.LabelCNIConf
 
 // request is a configuration and an invocation in the daemon's terms.
 type request struct {
@@ -59,6 +62,10 @@ func buildRequest(c *netConf, v *invocation, ipamOnly bool) (request, error) {
 		return r, err
 	}
 	r.name(c, v)
+	if v.isPodman() && r.Interfaces[0].Mode != spec.ModeIPAM {
+		r.Kind = podmanKind
+		r.Labels[spec.LabelCNIGiven] = strings.Join(slices.Sorted(maps.Keys(r.Labels)), " ")
+	}
 	return r, r.wanted(c, v)
 }
 

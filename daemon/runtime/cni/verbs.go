@@ -144,7 +144,7 @@ func (p *plugin) gc(ctx context.Context, d Daemon, c *netConf) error {
 	}
 	var errs []error
 	for _, e := range eps {
-		if e.Kind != kind || e.Node != st.Node || e.Labels[confLabel] != c.Name || valid[e.ID] {
+		if e.Kind != kind && e.Kind != podmanKind || e.Node != st.Node || e.Labels[confLabel] != c.Name || valid[e.ID] {
 			continue
 		}
 		switch err := d.Detach(ctx, api.DetachRequest{ID: e.ID, Ended: true}); {

@@ -23,7 +23,6 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 const (
@@ -51,6 +50,7 @@ type containers struct {
 	runtime
 	client *client
 	wake   chan struct{} // to read all
+	down   chan struct{} // receives when a read of all found no API
 	work   sync.WaitGroup
 
 	traefik traefikLabels
@@ -80,14 +80,30 @@ func newContainers(env controller.Env, c *client, r runtime) *containers {
 		r.seen = func(string, *container) {}
 	}
 	cs := &containers{Env: env, runtime: r, client: c, wake: make(chan struct{}, 1), known: map[string]*tracked{}}
+	cs.down = make(chan struct{}, 1)
 	cs.traefik.wake = make(chan struct{}, 1)
 	cs.hosts.wake = make(chan struct{}, 1)
 	cs.traefik.mapping.Store(env.Config.Traefik)
 	return cs
 }
 
-func (cs *containers) labelsFollow(a *spec.Attachment) bool {
-	return a.Kind == cs.kind && cs.client.listens()
+// labelsFollow does not depend on the API: a container whose labels cannot be read stays pending.
+func (cs *containers) labelsFollow(a *spec.Attachment) bool { return a.Kind == cs.kind }
+
+// markUnread makes those containers pending that were attached without the mark, and never described. A description
+// would have replaced the path of the network namespace.
+func (cs *containers) markUnread(sn *state.Snapshot) (ops []state.Op) {
+	for e := range state.Of[state.Endpoint](sn, cs.Self) {
+		c := *cmp.Or(e.Container, &state.Container{Netns: e.Netns, Unproven: true})
+		if e.Kind != cs.kind || e.Mode != spec.ModeBridge || c.Pending || c.Netns != e.Netns || len(e.Labels) > 0 {
+			continue
+		}
+		c.Pending = true
+		marked := *e
+		marked.Container = &c
+		ops = append(ops, state.Put(state.Owner, state.KindEndpoint, e.ID, marked))
+	}
+	return ops
 }
 
 // attached returns the endpoints of the runtime's containers.
@@ -130,6 +146,12 @@ func (cs *containers) run(ctx context.Context) error {
 		Do: func(ctx context.Context) error {
 			err := cmp.Or(cs.readAll(ctx), cs.readLabelled(ctx))
 			cs.forgetEnded()
+			if api.IsDown(err) {
+				reconcile.Wake(cs.down)
+			}
+			if err != nil {
+				err = cmp.Or(cs.Ensure(ctx, cs.markUnread), err)
+			}
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
 			if cs.failure = err; api.IsDown(err) {
@@ -305,31 +327,15 @@ func (cs *containers) write(ctx context.Context, t *tracked) error {
 
 // warnings are for status.
 func (cs *containers) warnings() (list []string) {
-	var closed, open []string
-	for _, e := range cs.attached() {
-		switch {
-		case e.Pending():
-			closed = append(closed, e.Title())
-		case len(e.Labels) == 0:
-			open = append(open, e.Title())
-		}
-	}
-	down := len(cs.attached()) > 0 && !cs.client.listens()
-	if down {
+	if len(cs.attached()) > 0 && !cs.client.listens() {
 		list = append(list, fmt.Sprintf("labels and health of containers cannot be read, because %s does not listen on %s: %s",
 			cs.name, cs.client.socket, cs.fix))
-	}
-	if down && len(open) > 0 {
-		list = append(list, "policies that select by labels do not protect "+word.List(open, 5))
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.failure != nil && !api.IsDown(cs.failure) {
 		first, _, _ := strings.Cut(cs.failure.Error(), "\n")
 		list = append(list, first)
-	}
-	if len(list) > 0 && len(closed) > 0 {
-		list = append(list, "closed wherever a policy could close them, until their labels arrive: "+word.List(closed, 5))
 	}
 	for _, id := range slices.Sorted(maps.Keys(cs.known)) {
 		if t := cs.known[id]; t.fault != nil && cs.isAttached(t.last) {

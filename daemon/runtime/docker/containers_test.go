@@ -168,7 +168,7 @@ func TestEventsAreHints(t *testing.T) {
 	d := n.startDocker()
 	d.with(func() { d.web, d.broken = webContainer(t), true })
 	n.joinWeb()
-	n.statusHas("RWLayer is unexpectedly nil; closed wherever a policy could close them")
+	n.statusHas("RWLayer is unexpectedly nil")
 	d.with(func() { d.broken = false })
 	n.webIs("described", func(e *state.Endpoint) bool { return !e.Pending() && e.Name == "shop-web-1" })
 }
@@ -176,8 +176,21 @@ func TestEventsAreHints(t *testing.T) {
 func TestContainerWithoutAPI(t *testing.T) {
 	n := newNode(t)
 	n.joinWeb()
-	n.webIs("open", func(e *state.Endpoint) bool { return !e.Pending() })
-	n.statusHas("policies that select by labels do not protect")
+	unmarked := *n.webIs("closed", (*state.Endpoint).Pending)
+	n.statusHas("labels and health of containers cannot be read")
+
+	t.Log("one that lacks the mark gets it")
+	unmarked.Container = nil
+	n.env.Endpoint(unmarked)
+	n = n.restart()
+	n.webIs("closed", (*state.Endpoint).Pending)
+
+	t.Log("one that was described does not, although it has no labels")
+	unmarked.Container = &state.Container{Netns: "/proc/7/ns/net"}
+	n.env.Endpoint(unmarked)
+	if ops := n.containers.markUnread(n.env.Store.Snapshot()); len(ops) > 0 {
+		t.Errorf("marked: %+v", ops)
+	}
 }
 
 // A container is detached only when Docker says that it does not run.

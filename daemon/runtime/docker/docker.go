@@ -219,7 +219,7 @@ func (d *Docker) Status() (s health.Report, ok bool) {
 	return s, d.version != "" || len(d.containers.attached()) > 0
 }
 
-// LabelsFollow reports whether a new attachment is Docker's, and its labels can be read once it runs.
+// LabelsFollow reports whether a new attachment is Docker's, whose labels are read once it runs.
 func (d *Docker) LabelsFollow(a *spec.Attachment) bool { return d.containers.labelsFollow(a) }
 
 // reservedFor is how long an address may wait for its container, which dockerd connects

@@ -28,6 +28,7 @@ type Podman struct {
 	PodmanOptions
 	client     *client
 	containers *containers
+	socket     socketUnit
 }
 
 // PodmanOptions are the options of Podman.
@@ -44,11 +45,11 @@ func NewPodman(o PodmanOptions) *Podman {
 	if o.Config.Node.Socket != config.DefaultSocket { // see apiSocket
 		socket = filepath.Join(filepath.Dir(o.Config.Node.Socket), "podman.sock")
 	}
-	p := &Podman{PodmanOptions: o, client: newClient(socket)}
+	p := &Podman{PodmanOptions: o, client: newClient(socket), socket: newSocketUnit(o.Config.Node.Socket)}
 	p.containers = newContainers(o.Env, p.client, runtime{
 		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return c.ID },
-		fix:        "run `systemctl enable --now podman.socket`",
+		fix:        "unmask and start `podman.socket`, or run `podman system service -t 0`",
 	})
 	return p
 }
@@ -58,13 +59,13 @@ func (p *Podman) Run(ctx context.Context) error {
 	defer p.containers.work.Wait()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{p.follow, p.containers.run, p.containers.runTraefik, p.watch,
-		p.containers.runHosts, restarter{Env: p.Env, client: p.client, podman: true}.run} {
+		p.keepSocket, p.containers.runHosts, restarter{Env: p.Env, client: p.client, podman: true}.run} {
 		g.Go(func() error { return p.Part.Loop(ctx, run) })
 	}
 	return g.Wait()
 }
 
-// LabelsFollow reports whether a new attachment is Podman's, and its labels can be read once it runs.
+// LabelsFollow reports whether a new attachment is Podman's, whose labels are read once it runs.
 func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.labelsFollow(a) }
 
 // Status reports the problems of Podman's containers.

@@ -42,11 +42,11 @@ func TestPodman(t *testing.T) {
 	t.Log("without its socket")
 	web := state.Endpoint{ID: "abc/eth0", Kind: state.EndpointPodman, Namespace: "apps", Name: "web", Ready: true}
 	env.Endpoint(web)
-	if s, ok := report.Shown(p.Status()); !ok || !strings.Contains(s.Detail, "podman.socket`; policies that select by labels do not protect web.apps") {
+	if s, ok := report.Shown(p.Status()); !ok || !strings.Contains(s.Detail, "start `podman.socket`") {
 		t.Errorf("status: %+v", s)
 	}
-	if p.LabelsFollow(&spec.Attachment{Kind: state.EndpointPodman}) {
-		t.Error("a container would wait for labels that cannot come")
+	if !p.LabelsFollow(&spec.Attachment{Kind: state.EndpointPodman}) {
+		t.Error("a container would be open to all")
 	}
 	env.Put(state.Del(state.Owner, state.KindEndpoint, web.ID))
 

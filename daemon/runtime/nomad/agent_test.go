@@ -280,6 +280,7 @@ func (w workloads) Describe(_ context.Context, id string, d api.Description) err
 			return state.Del(state.Owner, state.KindEndpoint, e.ID)
 		}
 		e.Name, e.Namespace, e.Labels, e.Ports, e.Why = d.Name, d.Namespace, d.Labels, d.Ports, d.Waits
+		e.Container = nil // no longer pending
 		return state.Put(state.Owner, state.KindEndpoint, e.ID, *e)
 	})
 }

@@ -32,6 +32,11 @@ const (
 var errForeign = errors.New("jobs on a network that is not nodenet's have no name in the cluster: " +
 	"write `mode = \"cni/nodenet\"` into their network block")
 
+// LabelsFollow reports whether a new attachment is an allocation of the CNI plugin, which lacks the labels of services.
+func (n *Nomad) LabelsFollow(a *spec.Attachment) bool {
+	return a.Kind == state.EndpointCNI && a.Labels[labelJob] != ""
+}
+
 // endpoints are those of allocations on this node, by allocation.
 func (n *Nomad) endpoints() map[string]*state.Endpoint {
 	out := map[string]*state.Endpoint{}
@@ -60,7 +65,9 @@ func hasServices(labels map[string]string) bool {
 // describe makes an allocation's endpoint a backend of its services.
 func (s *session) describe(ctx context.Context, id string, j *job, results map[string]result) error {
 	switch {
-	case j.allocation == nil || j.ended() || !j.mayRegister():
+	case j.allocation == nil || j.ended():
+		return s.end(ctx, id)
+	case !j.mayRegister():
 		return s.release(ctx, id)
 	case j.stops() || s.isStopped(id): // j may be older
 		return s.retire(ctx, id, waitsStops)
@@ -125,14 +132,22 @@ func (n *Nomad) retire(ctx context.Context, id, why string) error {
 	return n.Attachments.Describe(ctx, id, d)
 }
 
-// release takes an allocation out of its services. The endpoint of the CNI plugin goes with the
-// plugin's next call.
+// end withdraws an allocation that the servers have given up. Its tasks may still run, so the endpoint of the CNI
+// plugin keeps the labels by which policies select it, until the plugin's next call.
+func (n *Nomad) end(ctx context.Context, id string) error {
+	if e := n.endpoint(id); e != nil && e.Kind != state.EndpointNomad {
+		return n.retire(ctx, id, waitsUnregistered)
+	}
+	return n.release(ctx, id)
+}
+
+// release takes an allocation out of its services.
 func (n *Nomad) release(ctx context.Context, id string) error {
 	switch e := n.endpoint(id); {
 	case e == nil:
 	case e.Kind == state.EndpointNomad:
 		return n.Attachments.Detach(ctx, api.DetachRequest{ID: id})
-	case hasServices(e.Labels):
+	case hasServices(e.Labels), e.Pending():
 		return n.Attachments.Describe(ctx, id, withoutServices(e))
 	}
 	return nil

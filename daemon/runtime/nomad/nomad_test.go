@@ -1,6 +1,7 @@
 package nomad
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -35,7 +36,7 @@ func TestLifeOfAnAllocation(t *testing.T) {
 	a.until(a.backends, "$")
 }
 
-// An endpoint of the CNI plugin keeps its name and its other labels, and is never detached.
+// An endpoint of the CNI plugin keeps its name and its labels, and is never detached.
 func TestEndpointOfThePlugin(t *testing.T) {
 	a := newAgent(t)
 	a.env.Endpoint(state.Endpoint{ID: "db/eth0", Kind: state.EndpointCNI, Name: "g-db", Namespace: "apps",
@@ -45,10 +46,27 @@ func TestEndpointOfThePlugin(t *testing.T) {
 	a.start()
 	a.until(a.backends, "db/eth0: db$")
 	a.change(func() { a.index++; delete(a.allocs, "db") })
-	a.until(a.backends, "db/eth0:$")
+	a.until(a.backends, "db/eth0: db (Nomad has removed its services)$")
 	if e := a.endpoint("db"); e.FullName() != "g-db.apps" || e.Labels["nomad.job"] != "db" {
 		t.Errorf("endpoint %+v", e)
 	}
+}
+
+// An allocation is pending until Nomad has said which services it has, or that it has none.
+func TestLabelsOfServicesFollow(t *testing.T) {
+	a := newAgent(t)
+	for _, id := range []string{"db", "batch"} {
+		labels := map[string]string{"nomad.job": id}
+		if !a.LabelsFollow(&spec.Attachment{Kind: state.EndpointCNI, Labels: labels}) {
+			t.Errorf("%s would be open until it has its services", id)
+		}
+		a.env.Endpoint(state.Endpoint{ID: id + "/eth0", Kind: state.EndpointCNI, Name: id, Namespace: "default",
+			Labels: labels, Container: &state.Container{Pending: true}})
+	}
+	a.place("db", "default", nil)
+	a.place("batch", "default", func(x *alloc) { x.block, x.services = `"Provider": "consul"`, nil })
+	a.start()
+	a.until(func() string { return fmt.Sprint(a.endpoint("db").Pending(), a.endpoint("batch").Pending()) }, "false false$")
 }
 
 // While a request fails, status says so and nothing is lost. Afterwards no event is needed.

@@ -45,6 +45,11 @@ func Loaded(ctx context.Context, unit string) bool {
 	return ask(ctx, "show", "--property=LoadState", "--value", unit) == "loaded"
 }
 
+// Enabled reports whether a unit starts at boot.
+func Enabled(ctx context.Context, unit string) bool {
+	return strings.HasPrefix(ask(ctx, "is-enabled", unit), "enabled")
+}
+
 // ShutsDown reports whether the whole machine is being shut down.
 func ShutsDown(ctx context.Context) bool { return ask(ctx, "is-system-running") == "stopping" }
 
