@@ -94,6 +94,18 @@ type ForgetRequest struct {
 	Quarantine spec.Duration `json:"quarantine,omitzero"`
 	// Evict shuts the node out first, so that it may still run.
 	Evict bool `json:"evict,omitempty"`
+	// Drop names the protections that may be lost with the node, such as "policy" or "user".
+	Drop []string `json:"drop,omitempty"`
+}
+
+// LeaveRequest asks a node to leave its cluster.
+type LeaveRequest struct {
+	Drop []string `json:"drop,omitempty"` // as in ForgetRequest
+}
+
+// Departure is the response to a LeaveRequest.
+type Departure struct {
+	Kept []string `json:"kept,omitempty"` // as in Forgotten
 }
 
 // Evicted is a node that was shut out of the cluster.
@@ -114,6 +126,8 @@ type Forgotten struct {
 	Ranges     []string  `json:"ranges"` // taken over: "pods 10.244.128.0/17"
 	Quarantine spec.Time `json:"quarantineUntil,omitzero"`
 	Warnings   []string  `json:"warnings,omitempty"`
+	// Kept are its protections that the cluster stores now: "policy db.shop".
+	Kept []string `json:"kept,omitempty"`
 }
 
 // Conflict is a contradiction between records.

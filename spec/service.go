@@ -91,7 +91,8 @@ const (
 	FromCNI      = "cni"   // a CNI configuration
 	FromDocker   = "docker"
 	FromPodman   = "podman"
-	FromWebUI    = "ui" // the route of `nodectl ui enable`, which the ingress serves itself
+	FromWebUI    = "ui"   // the route of `nodectl ui enable`, which the ingress serves itself
+	FromKept     = "kept" // a protection that has outlived the node that declared it
 
 	FromKubernetes = "kubernetes" // an object of the Kubernetes API
 )

@@ -20,6 +20,7 @@ func (c *cli) nodeCmd() *cobra.Command {
 		Long: `Take over the address space of a node that is permanently gone, because its disk is
 lost or its machine was scrapped. Its routes, names and endpoints are removed.
 This node becomes the owner of its ranges and uses them after a quarantine.
+Its policies, protected routes and restricted services stay, with the source 'kept'.
 
 More than half of the known nodes must agree that the node is gone and have the
 same address ranges on record; --force skips this check. Never forget a node that
@@ -34,6 +35,7 @@ run 'nodectl secret rotate' afterwards.`,
 	})
 	cmd.Flags().BoolVar(&q.Force, "force", false, "skip the consent of the other nodes (dangerous)")
 	cmd.Flags().BoolVar(&q.Evict, "evict", false, "evict the node first, even while it runs")
+	dropWithNode(cmd, &q.Drop)
 	duration(cmd, &q.Quarantine, "quarantine", time.Second, 365*24*time.Hour,
 		"how long its ranges stay unused (default 10m, or its DHCP lease time if longer)")
 	return group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"},
@@ -58,6 +60,20 @@ run 'nodectl secret rotate' afterwards.`,
 			}
 			return f, err
 		}, dated(forgottenText)))
+}
+
+// dropWithNode adds --drop to a command that ends a node's membership.
+func dropWithNode(cmd *cobra.Command, names *[]string) {
+	cmd.Flags().StringSliceVar(names, "drop", nil,
+		"accept that a more open declaration replaces this protection of the node, such as policy or user (repeatable)")
+}
+
+// keptText lists the protections that have outlived a node.
+func keptText(w io.Writer, kept []string) {
+	if len(kept) > 0 {
+		fmt.Fprintf(w, "kept\t%s\n", strings.Join(kept, "\n\t"))
+		fmt.Fprintln(w, "\tin force until a node declares them again, or you remove them with 'rm'")
+	}
 }
 
 // firstOfEach shortens a list like "services 10.96.0.0/17": a node has up to a hundred
@@ -88,4 +104,5 @@ func forgottenText(w io.Writer, f api.Forgotten, now time.Time) {
 	if rest := left(now, f.Quarantine); rest != "" {
 		fmt.Fprintf(w, "unused\tfor %s; see 'nodectl ipam'\n", rest)
 	}
+	keptText(w, f.Kept)
 }

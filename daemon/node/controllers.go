@@ -227,7 +227,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Env: n.Env, Inputs: n.inputs, Node: n.record,
 		Load:      func() (*config.Config, *declare.Inputs, error) { return loadWithInputs(n.opts) },
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,
-		Yield: n.space.Yield, Ports: n.ports,
+		Yield: func(ctx context.Context) error {
+			declared := declare.RecordsOf(n.Config, state.Node{})
+			return n.space.Resume(ctx, func(kind state.Kind, key string) bool { return declared[kind][key] != nil })
+		},
+		Ports: n.ports,
 		Reclaim: func(ctx context.Context) {
 			n.attachments.Reclaim(ctx)
 			n.attachments.NoteExisting()

@@ -129,6 +129,7 @@ func (n *Node) list() []part {
 		{name: "deputy", run: n.space.RunDeputy},
 		{name: "compaction", run: n.space.RunCompaction},
 		{name: "yield", run: n.space.RunYield},
+		{name: "kept", run: n.space.RunRelease},
 		{name: "restored", run: n.space.RunRestored, status: ifAny(n.space.RestoredStatus)},
 		{name: "lost leases", run: n.recovery.Run},
 		{name: "isolated leases", run: n.isolation.Run},

@@ -304,7 +304,7 @@ func (n *Node) endpoints(context.Context) ([]api.Endpoint, error) {
 // serveLeave lets Run return once the caller has its answer.
 func (n *Node) serveLeave() http.HandlerFunc {
 	var once sync.Once
-	leave := control.Do(func(ctx context.Context, _ api.Empty) error { return n.space.Leave(ctx) })
+	leave := control.Post(n.space.Leave)
 	return func(w http.ResponseWriter, r *http.Request) {
 		leave(w, r)
 		if statedir.Left(n.dir) != nil {

@@ -119,7 +119,7 @@ func (sp *Space) collect(ctx context.Context, donors []state.NodeID) error {
 	return nil
 }
 
-func (sp *Space) surrender(ctx context.Context, from state.NodeID, _ struct{}) (recs []state.Record, _ error) {
+func (sp *Space) surrender(ctx context.Context, from state.NodeID, _ struct{}) ([]state.Record, error) {
 	var ops []state.Op
 	_, err := sp.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		if from == ipam.Founder(sn, sp.RingID()) && sp.IsDeclared() && sp.mayCompact(sn) {
@@ -127,11 +127,15 @@ func (sp *Space) surrender(ctx context.Context, from state.NodeID, _ struct{}) (
 		}
 		return ops, nil
 	})
-	sn := sp.Store.Snapshot()
+	return writtenBy(sp.Store.Snapshot(), ops), err
+}
+
+// writtenBy returns the records that ops of a shared class have written.
+func writtenBy(sn *state.Snapshot, ops []state.Op) (recs []state.Record) {
 	for _, op := range ops {
 		if r, ok := sn.Get(state.ID{Class: op.Class, Kind: op.Kind, Key: op.Key}); ok {
 			recs = append(recs, r)
 		}
 	}
-	return recs, err
+	return recs
 }

@@ -68,7 +68,7 @@ func (sp *Space) confirmLate(ctx context.Context) {
 	case !v.majority():
 		warnings = v.against
 	default:
-		if _, err = sp.takeOver(ctx, "", "the node", api.ForgetRequest{}, v); err == nil {
+		if _, _, err = sp.takeOver(ctx, "", "the node", api.ForgetRequest{}, v); err == nil {
 			_, warnings, err = sp.confirm(ctx, api.ForgetRequest{}, confirmWait)
 		}
 	}

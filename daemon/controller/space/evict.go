@@ -9,14 +9,20 @@ import (
 	"nodenet/spec"
 )
 
-// evict shuts a node out and waits until it does not count as alive any more.
-func (sp *Space) evict(ctx context.Context, id state.NodeID, name string) error {
+// evict shuts a node out and waits until it does not count as alive any more. It notes the kept protections in f.
+func (sp *Space) evict(ctx context.Context, f *api.Forgotten, drop []string) error {
+	id, name := state.NodeID(f.ID), f.Node
 	_, err := sp.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		if sn.Has(state.EvictedID(id)) {
 			return nil, nil
 		}
-		return []state.Op{state.Put(state.Cluster, state.KindEvicted, string(id),
-			state.Evicted{By: sp.Self, At: spec.TimeOf(time.Now()), Name: name})}, nil
+		h, err := handOver(sn, id, drop)
+		if err != nil {
+			return nil, err
+		}
+		f.Kept = h.kept
+		return append(h.copies, state.Put(state.Cluster, state.KindEvicted, string(id),
+			state.Evicted{By: sp.Self, At: spec.TimeOf(time.Now()), Name: name})), nil
 	})
 	if err != nil {
 		return err

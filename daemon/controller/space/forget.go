@@ -132,8 +132,12 @@ func (sp *Space) Forget(ctx context.Context, q api.ForgetRequest) (*api.Forgotte
 	if id == sp.Self {
 		return nil, api.Invalid("%s is this node: `nodectl leave` hands its space over in good order", name)
 	}
+	if _, err := handOver(sp.Store.Snapshot(), id, q.Drop); err != nil { // before the vote
+		return nil, err
+	}
+	f := &api.Forgotten{Node: name, ID: string(id), Forced: q.Force, Ranges: []string{}}
 	if q.Evict {
-		if err := sp.evict(ctx, id, name); err != nil {
+		if err := sp.evict(ctx, f, q.Drop); err != nil {
 			return nil, err
 		}
 	}
@@ -141,7 +145,6 @@ func (sp *Space) Forget(ctx context.Context, q api.ForgetRequest) (*api.Forgotte
 	if q.Force {
 		limit = forgetForce
 	}
-	f := &api.Forgotten{Node: name, ID: string(id), Forced: q.Force, Ranges: []string{}}
 	sp.takingOver.Lock()
 	defer sp.takingOver.Unlock()
 	deadline := time.Now().Add(limit)
@@ -176,7 +179,7 @@ func (sp *Space) Forget(ctx context.Context, q api.ForgetRequest) (*api.Forgotte
 	}
 	f.Quarantine, f.Warnings = spec.Time(until), append(f.Warnings, warnings...)
 	sp.Log.Warn("forgot a node", "node", name, "id", string(id), "agreed", f.Agreed, "known", f.Known, "forced",
-		q.Force, "ranges", f.Ranges)
+		q.Force, "ranges", f.Ranges, "kept", f.Kept)
 	sp.Settle(ctx, sp.Store.Snapshot().Rev())
 	return f, nil
 }
@@ -206,7 +209,9 @@ func (sp *Space) voteAndTakeOver(ctx context.Context, f *api.Forgotten, q api.Fo
 		f.Warnings = append(f.Warnings, why+"; done because of --force: if it or an unreachable node still allocates "+
 			"addresses, some will be allocated twice")
 	}
-	return sp.takeOver(ctx, id, name, q, v)
+	written, kept, err := sp.takeOver(ctx, id, name, q, v)
+	f.Kept = append(f.Kept, kept...)
+	return written, err
 }
 
 // votes are the answers of the other nodes about one that is to be forgotten.
@@ -307,14 +312,13 @@ func (sp *Space) pollOnce(ctx context.Context, sn *state.Snapshot, id state.Node
 	return v
 }
 
-// takeOver writes what makes the node's space this one's, in one transaction.
+// takeOver writes what makes the node's space this one's and keeps its protections, in one transaction.
 // Without a node it repeats earlier takeovers that are not confirmed.
 func (sp *Space) takeOver(ctx context.Context, id state.NodeID, name string, q api.ForgetRequest,
-	v *votes) ([]state.Op, error) {
+	v *votes) (done []state.Op, kept []string, _ error) {
 	if err := sp.Yield(ctx); err != nil { // see ipam.ErrGiveWay
-		return nil, err
+		return nil, nil, err
 	}
-	var done []state.Op
 	_, err := sp.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		if sn.Live()[id].State.Living() {
 			return nil, api.Errorf(api.CodeInvalid, "forget %s: it came back meanwhile", name)
@@ -327,13 +331,19 @@ func (sp *Space) takeOver(ctx context.Context, id state.NodeID, name string, q a
 			return nil, api.Errorf(api.CodeNotReady, "forget %s: %v: try again", name, err)
 		}
 		if id != "" {
+			h, err := handOver(sn, id, q.Drop)
+			if err != nil {
+				return nil, err
+			}
+			kept = h.kept
+			done = append(done, h.copies...)
 			f := state.Forgotten{By: sp.Self, At: spec.TimeOf(time.Now()), Epoch: max(v.epoch, sn.EpochOf(id)),
 				Name: name, Forced: q.Force && !v.majority()}
 			done = append(done, state.Put(state.Cluster, state.KindForgotten, string(id), f))
 		}
 		return done, nil
 	})
-	return done, err
+	return done, kept, err
 }
 
 // quarantine is how long the node's ranges of a ring stay unused: a client of its DHCP

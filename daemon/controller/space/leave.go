@@ -15,9 +15,14 @@ import (
 	"nodenet/spec/word"
 )
 
-// Leave gives the node's address space to another node and announces its end to the
+// Leave gives the node's address space and protections to another node, and announces its end to the
 // peers. Its workloads must be detached before.
-func (sp *Space) Leave(ctx context.Context) (err error) {
+func (sp *Space) Leave(ctx context.Context, q api.LeaveRequest) (d api.Departure, _ error) {
+	err := sp.leave(ctx, q.Drop, &d)
+	return d, err
+}
+
+func (sp *Space) leave(ctx context.Context, drop []string, d *api.Departure) (err error) {
 	if err := sp.WaitDeclared(ctx); err != nil {
 		return err
 	}
@@ -26,7 +31,7 @@ func (sp *Space) Leave(ctx context.Context) (err error) {
 	}
 	defer func() {
 		if err != nil {
-			sp.leaving.Store(false)
+			sp.stay()
 		}
 	}()
 	sp.takingOver.Lock() // ranges that are being collected arrive first
@@ -38,6 +43,9 @@ func (sp *Space) Leave(ctx context.Context) (err error) {
 	sp.SettlePeers(ctx, 3*time.Second)
 	heir, err := sp.findHeir(ctx)
 	if err != nil {
+		return err
+	}
+	if d.Kept, err = sp.sendCopies(ctx, heir, drop); err != nil {
 		return err
 	}
 	if err := ipam.HandOver(ctx, sp.Store, sp.Self, sp.RingID(), heir, asker{sp}); err != nil {

@@ -1,6 +1,6 @@
 // Package space manages a node's ranges of the cluster's address space: it asks other
 // nodes for ranges and gives them some, takes over the ranges of a lost node, and gives
-// up those that another node has taken over.
+// up those that another node has taken over. The protections of a node that goes are kept.
 package space
 
 import (
@@ -49,11 +49,15 @@ type Space struct {
 	refusedAt  sync.Map    // ring → when this node last gave up asking for optional space
 	takingOver sync.Mutex  // held while this node takes space over, or compacts it
 	compacted  compaction  // guarded by takingOver
+
+	stateLost bool          // at the start, the node had no records of its own, or those of a snapshot
+	stays     chan struct{} // wakes RunRelease after a failed attempt to leave
 }
 
 // New returns a node's part in the address space.
 func New(o Options) *Space {
-	sp := &Space{Options: o, started: time.Now()}
+	sp := &Space{Options: o, started: time.Now(), stays: make(chan struct{}, 1)}
+	sp.stateLost = o.Restored || !o.Store.Snapshot().Has(state.SelfID(o.Self))
 	sp.restored.Store(o.Restored)
 	return sp
 }

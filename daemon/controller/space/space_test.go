@@ -82,7 +82,7 @@ func TestInterruptedTakeoverIsConfirmed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ops, err := sp.takeOver(ctx, id, "node2", force, v); err != nil || len(ops) == 0 {
+	if ops, _, err := sp.takeOver(ctx, id, "node2", force, v); err != nil || len(ops) == 0 {
 		t.Fatalf("took over %v, %v", ops, err)
 	}
 	if got := ipam.Unconfirmed(env.Store.Snapshot(), sp.Self, sp.RingID()); len(got) == 0 {

@@ -119,7 +119,7 @@ func Routes() map[string]Route {
 		"DELETE /v1/node/evicted":         remove,
 		"GET /v1/node/drain":              get[api.NodeDrain](),
 		"POST /v1/node/drain":             post[api.DrainRequest, api.NodeDrain](),
-		"POST /v1/leave":                  post[api.Empty, api.Empty](),
+		"POST /v1/leave":                  post[api.LeaveRequest, api.Departure](),
 		"GET /v1/events":                  get[api.Events](),
 		"GET /v1/traffic":                 get[api.Traffic](),
 		"GET /v1/traffic/history":         get[api.History](),
