@@ -170,7 +170,7 @@ func (c *Attachments) remove(ctx context.Context, eps ...*state.Endpoint) error 
 			linked = append(linked, e.ID)
 		}
 	}
-	policed := len(c.Store.Snapshot().View().Policies) > 0
+	policed := len(c.Store.Snapshot().View().Policies) > 0 || slices.ContainsFunc(eps, isolatesItself)
 	if policed { // a workload's policy ends with its record, so the record has to outlast the link
 		if err := c.withdraw(ctx, ids); err != nil {
 			return err

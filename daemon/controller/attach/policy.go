@@ -16,9 +16,16 @@ import (
 // rulesWait bounds how long an attach waits for the rules of policies.
 const rulesWait = 20 * time.Second
 
+// isolatesItself reports whether an endpoint has rules without any stored policy: by its label, or until its labels arrive.
+func isolatesItself(e *state.Endpoint) bool {
+	_, labelled := state.AllowFromIn(e.Labels)
+	return labelled || e.IsolationBy(nil, spec.Ingress).Unknown
+}
+
 // connect creates the interfaces of an attachment whose records are being saved. before is the view without them.
 func (c *Attachments) connect(ctx context.Context, a *spec.Attachment, before *state.View, saved <-chan error) error {
-	policed := (len(before.Policies) > 0 || spec.IsClosedPod(a.Labels)) && c.Filtered != nil
+	isolated := slices.ContainsFunc(a.Interfaces, func(i spec.Interface) bool { return isolatesItself(c.endpoint(a, &i)) })
+	policed := (len(before.Policies) > 0 || isolated) && c.Filtered != nil
 	newNetwork := slices.ContainsFunc(a.Interfaces, func(i spec.Interface) bool {
 		return i.HasLink() && before.Network(i.Network) == nil
 	})

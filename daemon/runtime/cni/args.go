@@ -136,14 +136,20 @@ func (v *invocation) isPodman() bool {
 // podUID returns the UID of a pod of Kubernetes; empty: the workload is none.
 func (v *invocation) podUID() string { return v.args["K8S_POD_UID"] }
 
+// allowFromLabel is also an argument, because Nomad has no labels and registers its tags only after the start.
+const allowFromLabel = "nodenet.io/allow-from"
+
 // workloadLabels returns labels for the job and the group of Nomad, for services to
-// select by.
+// select by, and allowFromLabel.
 func (v *invocation) workloadLabels() map[string]string {
 	m := make(map[string]string)
 	for arg, key := range map[string]string{"NOMAD_JOB_ID": "nomad.job", "NOMAD_GROUP_NAME": "nomad.group"} {
 		if s := v.args[arg]; s != "" {
 			m[key] = s
 		}
+	}
+	if s, ok := v.args[allowFromLabel]; ok {
+		m[allowFromLabel] = s
 	}
 	return m
 }

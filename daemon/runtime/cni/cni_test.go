@@ -244,6 +244,8 @@ func TestRequests(t *testing.T) {
 				r.Name, r.Namespace = "web-7f3c8e21", "prod"
 				r.Labels["nomad.job"], r.Labels["nomad.group"] = "shop", "Web"
 			})},
+		{"allow-from by CNI_ARGS", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "nodenet.io/allow-from=api:80,443"}},
+			base(func(r *api.AttachRequest) { r.Labels["nodenet.io/allow-from"] = "api:80,443" })},
 		{"nerdctl names", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "NERDCTL_CNI_DHCP_HOSTNAME=box;IgnoreUnknown=1"}},
 			base(func(r *api.AttachRequest) { r.Name = "box" })},
 		{"address and MAC by capability", call{conf: nodenetConf + `, "runtimeConfig": {"ips": ["10.244.0.9/24"], "mac": "0A-58-0A-00-00-09"}`},

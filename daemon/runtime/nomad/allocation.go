@@ -103,6 +103,8 @@ func isService(label string) bool {
 	return ok && strings.Contains(rest, ".")
 }
 
+func isAllowFrom(tag string) bool { return strings.HasPrefix(usertext.Trim(tag), state.LabelAllowFrom) }
+
 // services are the labels of an allocation's services, and its ports by name. own says that it
 // has an address of its own, and not that of its server. An error in one service does
 // not affect the others.
@@ -111,6 +113,10 @@ func (a *allocation) services(regs []registration, own bool) (labels map[string]
 	var errs []error
 	for _, r := range regs {
 		name, settings := word.AsLabel(r.ServiceName), a.settings(r)
+		if slices.ContainsFunc(r.Tags, isAllowFrom) {
+			errs = append(errs, fmt.Errorf("service %s: the tag %[2]s protects nothing: write "+
+				"`cni { args = { %[2]q = \"NAMES\" } }` into the network block", name, state.LabelAllowFrom))
+		}
 		for _, p := range a.targets(r, settings["port"], own) {
 			if !slices.Contains(ports, p) {
 				ports = append(ports, p)

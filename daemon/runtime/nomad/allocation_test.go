@@ -37,6 +37,8 @@ func TestServices(t *testing.T) {
 		"port by its name":                {registration{ServiceName: "x", Port: 20001}, false, "x 80:http", spec.Port{Name: "http", Protocol: "tcp", Port: 20001}},
 		"port by a tag": {registration{ServiceName: "x", Port: 20002, Tags: []string{"a=b", "nodenet.io/service-port=443:free-1"}}, true,
 			"x 443:free-1", spec.Port{Name: "free-1", Protocol: "tcp", Port: 20002}},
+		"allow-from as a tag": {registration{ServiceName: "x", Port: 20001, Tags: []string{"nodenet.io/allow-from=api"}}, false,
+			"!service x: the tag nodenet.io/allow-from protects nothing", spec.Port{Name: "http", Protocol: "tcp", Port: 20001}},
 		"port that nobody knows": {registration{ServiceName: "x", Port: 20002}, true, "!service x: Nomad chooses", spec.Port{Name: "free-1", Protocol: "tcp", Port: 20002}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -54,3 +54,17 @@ func TestAllowFrom(t *testing.T) {
 	b.Applied(1)
 	b.want("a policy does not widen the label", get{far, production, true}, get{web, production, false})
 }
+
+// TestAllowFromFirstPacket: without any stored policy, no packet of a denied client arrives while the label comes and goes.
+func TestAllowFromFirstPacket(t *testing.T) {
+	tr := newTraffic(t)
+	tr.send("allowed", tr.Workload(2, "api", "--label com.docker.compose.service=api"), dbSockets...)
+	tr.send("denied", tr.Workload(1, "near", ""), dbSockets...)
+	tr.send("denied", tr.Workload(2, "far", ""), dbSockets...)
+	tr.serve("db")
+	for range 3 {
+		tr.Run("node1", attachDB+" --label nodenet.io/allow-from=api")
+		tr.holds("after attach")
+		tr.Run("node1", "nodectl detach db")
+	}
+}
