@@ -41,7 +41,9 @@ func (c *cli) kubernetesSetupCmd() *cobra.Command {
 		Long: `Fetch nodenet's token with the kubelet's credentials, start watching the API server,
 install the CNI plugin, and let pods through Docker's firewall if Docker runs. nodenet
 then does the work of kube-proxy and CoreDNS. Run it on each node of Kubernetes,
-after applying 'nodectl kubernetes manifest'.
+after applying 'nodectl kubernetes manifest'. Begin with the control-plane nodes:
+only there, or with an administrator's --kubeconfig, does it fetch the token that
+reads the certificates of Ingresses, and with them all Secrets.
 
 The first set-up refuses to change the address of a LoadBalancer, or to close a route
 that works, unless you add --force. --dry-run lists these and all other differences:
@@ -113,7 +115,8 @@ func (o *kubernetesSetup) credentials(ctx context.Context) ([]byte, error) {
 	if from == "" {
 		return nil, errors.New("found no running kubelet with a kubeconfig: start it, or name a file with --kubeconfig")
 	}
-	return kubernetes.Credentials(ctx, from, cmp.Or(o.node, host.NodeName), from == host.Kubeconfig)
+	return kubernetes.Credentials(ctx, kubernetes.CredentialsOptions{Node: cmp.Or(o.node, host.NodeName), Kubeconfig: from,
+		OfKubelet: from == host.Kubeconfig, Admin: cmp.Or(o.kubeconfig, host.AdminKubeconfig)})
 }
 
 // start turns the watcher on before the plugin is installed, so that no pod starts without its policies.

@@ -128,6 +128,9 @@ func (a *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	last := parts[len(parts)-1]
 	body, _ := io.ReadAll(r.Body)
 	a.mu.Lock()
+	if !r.URL.Query().Has("fieldSelector") && a.failing["all "+last] != 0 {
+		last = "all " + last
+	}
 	if r.URL.Query().Get("watch") == "true" && a.failing[last] == 0 {
 		from, _ := strconv.Atoi(r.URL.Query().Get("resourceVersion"))
 		expired := from < a.version && (len(a.history) == 0 || a.history[0].version > from+1) || from > a.version
@@ -146,6 +149,8 @@ func (a *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(a.objects["configmaps"]["kube-system/coredns"])
 	case last == "coredns":
 		w.WriteHeader(http.StatusNotFound)
+	case last == "selfsubjectaccessreviews":
+		fmt.Fprintf(w, `{"status": {"allowed": %t}}`, a.failing["secrets"] != http.StatusForbidden)
 	case last == "events":
 		var e struct {
 			InvolvedObject  struct{ Name string }

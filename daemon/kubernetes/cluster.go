@@ -43,6 +43,7 @@ func (w *writer) syncCluster(ctx context.Context) (ok bool, _ error) {
 	want.HasPolicies = want.HasPolicies || w.policed
 	want.Ranges = w.serviceRanges(d.Snapshot.View(), settings, &found)
 	w.allocations.Read(settings, &found)
+	w.router.CheckDefaultCertificates(&found)
 	w.due.allServices = w.due.allServices || !slices.Equal(want.Ranges, stored.Ranges)
 	d.Generation = want.Generation(w.Settings.Version)
 	mirror.Set(d, state.KindKubernetes, state.KubernetesKey, &want)

@@ -43,9 +43,9 @@ func TestRoutes(t *testing.T) {
 		{ingressJSON(nginx+"auth-url: x", "a.example.com", "/admin", "Prefix", ""), "a.example.com/admin closed", "is closed"},
 		{ingressJSON(nginx+"auth-url: x", "a.example.com", "/admin/a b", "Prefix", ""), "a.example.com/admin closed", "has no route"},
 		{ingressJSON(nginx+"auth-url: x, "+nginx+`use-regex: "true"`, "a.example.com", "/in/(?!open)", "ImplementationSpecific", ""),
-			"a.example.com/in closed", "has no route"},
+			"a.example.com@p9987-788694f2/in closed", "has no route"},
 		{ingressJSON("", "a.example.com", "/a b", "Prefix", ""), "", "has no route for"},
-		{ingressJSON(nginx+"rewrite-target: https://x/", "a.example.com", "/", "Prefix", ""), "", "is no path"},
+		{ingressJSON(nginx+"rewrite-target: https://x/", "a.example.com", "/", "Prefix", ""), "a.example.com closed", "is no path"},
 	} {
 		r.api.put("ingresses", "apps/i", c.text)
 		r.awaitText(c.want, r.routes)

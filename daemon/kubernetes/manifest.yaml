@@ -1,4 +1,5 @@
 # What nodenet needs in Kubernetes. Apply it once, and then run `nodectl kubernetes setup` on each node.
+# Each kubelet may fetch the token of this account, so it reads no other Secret.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: nodenet, namespace: kube-system}
@@ -23,9 +24,6 @@ rules:
   resources: [namespaces] # its UID identifies the cluster
   resourceNames: [kube-system]
   verbs: [get]
-- apiGroups: [""]
-  resources: [secrets] # nodenet lists only those for TLS, but RBAC cannot restrict the type
-  verbs: [list, watch]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch]
@@ -48,6 +46,7 @@ metadata: {name: nodenet}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: nodenet}
 subjects:
 - {kind: ServiceAccount, name: nodenet, namespace: kube-system}
+- {kind: ServiceAccount, name: nodenet-secrets, namespace: kube-system}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -72,8 +71,38 @@ metadata: {name: nodenet, namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: nodenet}
 subjects:
 - {kind: ServiceAccount, name: nodenet, namespace: kube-system}
+- {kind: ServiceAccount, name: nodenet-secrets, namespace: kube-system}
 # The set-up fetches the token with the kubelet's credentials. Without this line, it needs --kubeconfig.
 - {kind: Group, name: "system:nodes", apiGroup: rbac.authorization.k8s.io}
+---
+# This account also reads the certificates of Ingresses. Only an administrator can fetch its token.
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: nodenet-secrets, namespace: kube-system}
+automountServiceAccountToken: false
+---
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/service-account-token
+metadata:
+  name: nodenet-secrets
+  namespace: kube-system
+  annotations: {kubernetes.io/service-account.name: nodenet-secrets}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: nodenet-secrets}
+rules:
+- apiGroups: [""]
+  resources: [secrets] # nodenet lists only those for TLS, but RBAC cannot restrict the type
+  verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: nodenet-secrets}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: nodenet-secrets}
+subjects:
+- {kind: ServiceAccount, name: nodenet-secrets, namespace: kube-system}
 ---
 apiVersion: networking.k8s.io/v1
 kind: IngressClass

@@ -105,6 +105,7 @@ func TestPreviewOfRoutes(t *testing.T) {
 		"class: the default IngressClass is missing, so nodenet does not serve default/classless",
 		"route: Gateway is not served by nodenet: default/edge",
 		"route: Ingress default/never is closed",
+		"route: Ingress default/other is restricted by the annotation",
 		"route: Ingress default/other is closed",
 		"! route: Ingress default/worked is closed")
 }
@@ -125,10 +126,10 @@ func TestPreviewNamesWhatItCannotRead(t *testing.T) {
 	r := newRig(t, "")
 	r.api.failing["ipaddresspools"] = http.StatusForbidden
 	r.api.failing["gateways"] = http.StatusNotFound
-	r.api.failing["coredns"] = http.StatusInternalServerError
+	r.api.failing["all configmaps"] = http.StatusForbidden
 	wantLines(t, r.preview(PreviewOptions{}),
 		"settings: MetalLB's pools may not be read with these credentials: give an administrator's --kubeconfig",
-		"dns: ConfigMap kube-system/coredns could not be read: coredns are out of order")
+		"dns: the ConfigMap of CoreDNS may not be read with these credentials")
 
 	r.api.failing["ingresses"] = http.StatusForbidden
 	kubeconfig, err := kubeapi.Load(r.kubeconfig())
@@ -193,6 +194,27 @@ func TestPreviewOfTheCorefile(t *testing.T) {
 		t.Errorf("want one finding with the lines for the Nodefile, got %q", got)
 	}
 	wantLines(t, got, "dns: Corefile line 5 forwards corp.example:53 to 192.0.2.53: add this block")
+}
+
+func TestPreviewFindsCoreDNSByItsRole(t *testing.T) {
+	const stub = `corp.example:53 {\n forward . 192.0.2.53\n}\n`
+	r := newRig(t, "")
+	r.api.put("configmaps", "kube-system/node-local-dns", `data: {Corefile: "# for kubernetes pods\n`+stub+`"}`)
+	r.api.put("configmaps", "kube-system/rke2-coredns-rke2-coredns",
+		`data: {Corefile: ".:53 {\n kubernetes  cluster.local\n forward . /etc/resolv.conf\n}\n`+stub+`"}`)
+	wantLines(t, r.preview(PreviewOptions{}), "dns: Corefile of kube-system/rke2-coredns-rke2-coredns line 5 forwards corp.example")
+}
+
+func TestPoolSkipsTheEdgesOfA24(t *testing.T) {
+	r := newRig(t, "")
+	r.putBalancer("a", "10.96.1.1", "", "")
+	r.putBalancer("b", "10.96.1.2", "", "")
+	r.putBalancer("c", "10.96.1.3", "", "")
+	r.putBalancer("d", "10.96.1.4", "loadBalancerIP: 198.51.100.255", "")
+	pool := []string{"203.0.113.0", "198.51.100.254/31", "192.0.2.0/24"}
+	wantLines(t, r.preview(PreviewOptions{Manifest: ManifestOptions{Pool: pool}}),
+		"address: Service default/a gets 203.0.113.0", "address: Service default/b gets 198.51.100.254",
+		"address: Service default/c gets 192.0.2.1", "address: Service default/d gets 198.51.100.255")
 }
 
 // The dry run predicts the refusal while the old controllers still run.

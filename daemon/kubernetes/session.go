@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,6 +31,7 @@ type session struct {
 
 	// These belong to the election.
 	client     *kubeapi.Client
+	user       string  // of the kubeconfig
 	writer     *writer // nil: another node mirrors the objects
 	stopWriter func()
 }
@@ -39,7 +41,21 @@ type link struct {
 	server  string
 	cluster string // see state.Kubernetes; empty: not connected
 	err     error
+	secrets secretsRight
 }
+
+// secretsRight is whether a node's token may read the Secrets of all namespaces.
+type secretsRight int
+
+const (
+	secretsUnknown secretsRight = iota
+	secretsDenied
+	secretsAllowed
+	secretsExposed // allowed, for the token that each kubelet can fetch
+)
+
+// faultNoSecrets is among the faults of each watcher whose token may not read Secrets, so that another one is elected.
+const faultNoSecrets = "may not read Secrets"
 
 func newSession(w *Watcher, kubeconfig [sha256.Size]byte) *session {
 	s := &session{Watcher: w, kubeconfig: kubeconfig, elect: make(chan struct{}, 1), probe: make(chan struct{}, 1)}
@@ -72,6 +88,7 @@ func (s *session) connect() (node string, _ error) {
 	if err != nil {
 		return "", err
 	}
+	s.user = config.User
 	s.client, err = config.Client()
 	return cmp.Or(config.Node, kubelet.HostName()), err
 }
@@ -88,11 +105,15 @@ func (s *session) keepProbing(ctx context.Context) {
 	for {
 		limited, cancel := context.WithTimeout(ctx, probeTime)
 		cluster, err := s.client.ClusterID(limited)
+		secrets := s.linkNow().secrets
+		if err == nil {
+			secrets = cmp.Or(s.askForSecrets(limited), secrets)
+		}
 		cancel()
 		if ctx.Err() != nil {
 			return
 		}
-		s.setLink(link{s.client.Server, cluster, err})
+		s.setLink(link{s.client.Server, cluster, err, secrets})
 		interval := probeOthers
 		if own, ok := state.Lookup[state.Watcher](s.Store.Snapshot(), watcherID(s.Self)); err != nil || !ok || own.Writes {
 			interval = probeWriter
@@ -104,6 +125,18 @@ func (s *session) keepProbing(ctx context.Context) {
 		case <-time.After(interval):
 		}
 	}
+}
+
+func (s *session) askForSecrets(ctx context.Context) secretsRight {
+	switch allowed, err := s.client.MayListSecrets(ctx); {
+	case err != nil:
+		return secretsUnknown
+	case !allowed:
+		return secretsDenied
+	case s.user == mirror.ObjectName:
+		return secretsExposed
+	}
+	return secretsAllowed
 }
 
 func (s *session) setLink(now link) {
@@ -136,6 +169,9 @@ func (s *session) holdElection(ctx context.Context) error {
 		return nil
 	}
 	own := state.Watcher{Cluster: now.cluster, Ingress: !s.Config.Node.Ingress.Off && s.Ingress()}
+	if now.secrets == secretsDenied {
+		own.Faults = []string{faultNoSecrets}
+	}
 	sn := s.Store.Snapshot()
 	all := mirror.Watchers(sn)
 	all[s.Self] = &own
@@ -150,7 +186,9 @@ func (s *session) holdElection(ctx context.Context) error {
 		reconcile.Wake(s.probe)
 	}
 	if s.writer != nil {
-		own.Writes, own.Faults = s.writer.progress()
+		listed, faults := s.writer.progress()
+		own.Writes = listed
+		own.Faults = append(own.Faults, faults...)
 	}
 	return s.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		if mirror.IsStored(sn, watcherID(s.Self), &own) {
@@ -168,16 +206,19 @@ func (s *session) resign() {
 }
 
 // chooseWriter returns the node that is to mirror the objects; empty: none is connected. One that is connected to
-// another cluster comes last: it can only wait for the operator to accept that cluster.
+// another cluster comes last: it can only wait for the operator to accept that cluster. Among the others, those
+// that may read Secrets come first.
 func chooseWriter(sn *state.Snapshot, all map[state.NodeID]*state.Watcher) state.NodeID {
-	among := func(fits func(cluster string) bool) state.NodeID {
+	among := func(fits func(*state.Watcher) bool) state.NodeID {
 		return placement.Chosen(sn.View(), "kubernetes", func(n *state.NodeView) bool {
 			w := all[n.ID]
-			return n.Available() && w != nil && w.Cluster != "" && fits(w.Cluster)
+			return n.Available() && w != nil && w.Cluster != "" && fits(w)
 		})
 	}
-	mirrored := sn.Kubernetes().Cluster
-	return cmp.Or(among(func(cluster string) bool { return cluster == mirrored }), among(func(string) bool { return true }))
+	isMirrored := func(w *state.Watcher) bool { return w.Cluster == sn.Kubernetes().Cluster }
+	hasSecrets := func(w *state.Watcher) bool { return !slices.Contains(w.Faults, faultNoSecrets) }
+	return cmp.Or(among(func(w *state.Watcher) bool { return isMirrored(w) && hasSecrets(w) }), among(isMirrored),
+		among(hasSecrets), among(func(*state.Watcher) bool { return true }))
 }
 
 // writerOf returns a live node that mirrors the objects now; empty: there is none.

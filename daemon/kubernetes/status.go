@@ -21,6 +21,7 @@ var (
 	notMirrored = health.Failure("kubernetes-not-mirrored", unreachable.Name)
 	podClosed   = health.Failure("kubernetes-pod-closed", unreachable.Name)
 	clash       = health.Failure("kubernetes-clash")
+	exposed     = health.Failure("kubernetes-secrets-exposed")
 )
 
 // Status reports on the watcher, the objects and the kubelet. It is empty without Kubernetes.
@@ -31,6 +32,10 @@ func (w *Watcher) Status(v *state.View) (r health.Report) {
 	switch {
 	case s != nil:
 		r.Problems = s.connectionProblems(sn)
+		if s.linkNow().secrets == secretsExposed {
+			r.Problems = append(r.Problems, exposed.Problem("", "nodenet's token for kubelets may read the Secrets of all namespaces",
+				"run `nodectl kubernetes manifest | kubectl apply -f -`, and then `nodectl kubernetes setup` on each control-plane node"))
+		}
 		s.pods.mu.Lock()
 		r.Problems = append(r.Problems, s.pods.problems...)
 		s.pods.mu.Unlock()
@@ -104,7 +109,9 @@ func writerProblems(sn *state.Snapshot) (list []api.Problem) {
 		return nil
 	}
 	for _, fault := range all[chosen].Faults {
-		list = append(list, notMirrored.Problem("", "on "+v.NodeName(chosen)+": "+fault, ""))
+		if fault != faultNoSecrets { // the Ingresses that need one report it
+			list = append(list, notMirrored.Problem("", "on "+v.NodeName(chosen)+": "+fault, ""))
+		}
 	}
 	return list
 }

@@ -118,8 +118,7 @@ func (e *staleError) Error() string {
 func resyncValue(k state.Kubernetes) string { return strconv.FormatUint(k.Epoch+1, 10) }
 
 func acceptCommand(k state.Kubernetes) string {
-	return fmt.Sprintf("accept its objects with `kubectl -n %s patch configmap %s -p '{\"data\":{\"%s\":\"%s\"}}'`, after "+
-		"`kubectl -n %[1]s create configmap %[2]s` if that is missing", kubeapi.SystemNamespace, mirror.ObjectName, mirror.SettingResync, resyncValue(k))
+	return "accept its objects with " + mirror.PatchSettings(mirror.SettingResync, resyncValue(k))
 }
 
 // progress reports whether all lists have ended, and what keeps objects from being mirrored.
@@ -175,6 +174,7 @@ func (w *writer) takeObjects() {
 	if len(w.Settings.Update())+len(w.CIDRs.Update()) > 0 {
 		w.due.cluster = true
 		w.due.allServices = true
+		w.due.ingresses = true
 	}
 	for _, c := range w.Services.Update() {
 		w.allocations.Replace(c.Old, c.New)
@@ -286,7 +286,8 @@ func (w *writer) pass(ctx context.Context) error {
 			return err
 		}
 	}
-	if w.due.ingresses && w.Ingresses.Ready && w.Classes.Ready && w.Secrets.Ready && w.Services.Ready {
+	hasSettings := w.Settings.Ready || w.Settings.Version > 0 // an earlier list will do
+	if w.due.ingresses && w.Ingresses.Ready && w.Classes.Ready && w.secretsState().ready && w.Services.Ready && hasSettings {
 		if err := w.syncIngresses(ctx); err != nil {
 			return err
 		}
@@ -311,7 +312,15 @@ func stateOf[T any](c *kubeapi.Cache[T]) listState { return listState{c.Ready, c
 
 func (w *writer) lists() []listState {
 	return []listState{stateOf(w.Settings), stateOf(w.CIDRs), stateOf(w.Services), stateOf(w.Slices),
-		stateOf(w.Policies), stateOf(w.Namespaces), stateOf(w.Ingresses), stateOf(w.Classes), stateOf(w.Secrets)}
+		stateOf(w.Policies), stateOf(w.Namespaces), stateOf(w.Ingresses), stateOf(w.Classes), w.secretsState()}
+}
+
+// secretsState is no fault if the token lacks the right. The Ingresses that need a Secret report that.
+func (w *writer) secretsState() listState {
+	if w.router.LacksSecrets() {
+		return listState{ready: true}
+	}
+	return stateOf(w.Secrets)
 }
 
 // setProgress publishes the result of a pass.

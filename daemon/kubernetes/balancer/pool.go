@@ -40,13 +40,19 @@ func (list poolRanges) first(vip netip.Addr, isFree func(netip.Addr) bool) netip
 	for _, r := range list {
 		addr := r.From()
 		for n := 0; n < maxSearch && addr.BitLen() == vip.BitLen() && r.Contains(addr); n++ {
-			if isFree(addr) {
+			if (r.From() == r.To() || !looksLikeEdge(addr)) && isFree(addr) {
 				return addr
 			}
 			addr = addr.Next()
 		}
 	}
 	return netip.Addr{}
+}
+
+// looksLikeEdge reports whether an IPv4 address ends in .0 or .255. Some routers drop its packets, so MetalLB has
+// avoidBuggyIPs. A Service gets it only by a request, or from a pool that lists it alone.
+func looksLikeEdge(a netip.Addr) bool {
+	return a.Is4() && (a.As4()[3] == 0 || a.As4()[3] == 255)
 }
 
 // Contains reports whether any pool has an address.

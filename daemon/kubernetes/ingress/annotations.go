@@ -17,18 +17,21 @@ import (
 // settings are what the annotations and the class of an Ingress ask of its routes. None names a file, an address of a
 // backend, or an object outside the Ingress's namespace. The zero value asks for nothing.
 type settings struct {
+	pathRules
 	namespace   string            // of the Ingress
 	annotations map[string]string // those that are being read
 
 	clients     *netipx.IPSet // nil: all
 	private     bool
 	httpsOnly   bool
+	allowsHTTP  bool // although the host has TLS
 	passThrough bool
 	backendTLS  bool
 	ofTraefik   bool // the Ingress was written for Traefik, which infers HTTPS from the Service's port
 	cors        spec.CORS
 
 	publicEntryPoints []string // of the class
+	acceptsUnverified bool     // where Traefik used HTTPS
 
 	closures []closure
 	extras   []extra
@@ -89,8 +92,12 @@ func readerOf(key string) reader {
 func (s *settings) read(annotations map[string]string) {
 	s.annotations = annotations
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
-		s.ofTraefik = s.ofTraefik || strings.HasPrefix(key, traefik)
-		readerOf(key)(s, key, strings.TrimSpace(annotations[key]))
+		s.ofTraefik = s.ofTraefik || strings.HasPrefix(key, traefik) && !s.dialect.ignores(key)
+		if value := strings.TrimSpace(annotations[key]); s.dialect.ignores(key) {
+			s.readForeign(readerOf(key), key, value)
+		} else {
+			readerOf(key)(s, key, value)
+		}
 	}
 	s.found.AddAll(closureProblems(s.closures))
 	if len(s.ignored) > 0 {
@@ -98,6 +105,9 @@ func (s *settings) read(annotations map[string]string) {
 			"remove it if the application works without it")
 	}
 }
+
+// restricts reports whether some clients are kept out.
+func (s *settings) restricts() bool { return s.closed || s.private || s.clientPrefixes() != nil }
 
 // sibling returns the value of another annotation with the prefix of a key.
 func (s *settings) sibling(key, name string) string {
@@ -146,6 +156,11 @@ func flag(field func(*settings) *bool) reader {
 func httpsOnly(s *settings) *bool   { return &s.httpsOnly }
 func passThrough(s *settings) *bool { return &s.passThrough }
 func backendTLS(s *settings) *bool  { return &s.backendTLS }
+func useRegexp(s *settings) *bool   { return &s.useRegexp }
+
+func rewriteTarget(s *settings, _, value string) { s.rewrite = value }
+func sslRedirect(s *settings, _, value string)   { s.allowsHTTP = value == "false" }
+func allowHTTP(s *settings, _, value string)     { s.httpsOnly = s.httpsOnly || value == "false" }
 
 // backendProtocol reads the protocol of the backends. The ingress recognizes gRPC by itself.
 func backendProtocol(s *settings, key, value string) {

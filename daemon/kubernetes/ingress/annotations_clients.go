@@ -83,6 +83,7 @@ func entryPoints(s *settings, _, value string) {
 	if len(names) == 0 { // Traefik uses its default ones
 		return
 	}
+	s.entryPoints = names
 	var public []string
 	for _, name := range names {
 		if slices.Contains(s.publicEntryPoints, name) {

@@ -50,7 +50,7 @@ func appRoot(s *settings, key, value string) {
 
 // reportExtras names the hosts and paths that only an annotation asks for.
 func (r *routing) reportExtras(o *outcome, claims hostClaims) {
-	for _, e := range o.extras {
+	for _, e := range o.settings.extras {
 		var missing []string
 		for _, x := range o.routes {
 			for _, host := range e.hosts(x.Host) {

@@ -39,12 +39,15 @@ func ConcernsIngress(svc *kubeapi.Service) bool {
 // forBackend returns the settings with those of a backend's Service. Its problems are only the further ones.
 func (s settings) forBackend(svc *kubeapi.Service, backend *kubeapi.ServiceBackend) *settings {
 	s.found = nil
+	s.ignored = nil
 	s.closures = slices.Clip(s.closures)
 	ofIngress := len(s.closures)
 	s.annotations = svc.Annotations
 	scheme, transport := "", ""
 	for _, key := range slices.Sorted(maps.Keys(svc.Annotations)) {
 		switch value := strings.TrimSpace(svc.Annotations[key]); {
+		case isForIngress(key) && s.dialect.ignores(key):
+			s.readForeign(readerOf(key), key+" of the Service "+svc.Name, value)
 		case strings.EqualFold(key, annotationScheme):
 			scheme = value
 		case strings.EqualFold(key, annotationTransport):
@@ -57,9 +60,11 @@ func (s settings) forBackend(svc *kubeapi.Service, backend *kubeapi.ServiceBacke
 	inferred := scheme == "" && (s.ofTraefik || transport != "") && looksLikeHTTPS(svc, backend)
 	if !s.backendTLS && !s.passThrough && (inferred || isOneOf(scheme, "https")) {
 		s.backendTLS = true
-		s.found.Add(mirror.Notice, "does not verify the certificate of the Service "+svc.Name+", which Traefik may have done",
-			"accept that with the annotation "+nginx+"backend-protocol=HTTPS, or route to the Service with "+
-				"`nodectl ingress add` and --backend-ca")
+		if !s.acceptsUnverified {
+			s.found.Add(mirror.Notice, "does not verify the certificate of the Service "+svc.Name+", which Traefik may have done",
+				"accept that with the annotation "+nginx+"backend-protocol=HTTPS, or route to the Service with "+
+					"`nodectl ingress add` and --backend-ca")
+		}
 	}
 	return &s
 }

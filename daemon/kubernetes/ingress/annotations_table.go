@@ -15,20 +15,17 @@ const (
 	kong    = "konghq.com/"
 )
 
-// The annotations that routes.go reads.
-const (
-	annotationAllowHTTP = "kubernetes.io/ingress.allow-http"
-	annotationRewrite   = nginx + "rewrite-target"
-	annotationRegexp    = nginx + "use-regex"
-	annotationRedirect  = nginx + "ssl-redirect"
-	annotationForceTLS  = nginx + "force-ssl-redirect"
-)
+// annotationAllowHTTP is of GKE.
+const annotationAllowHTTP = "kubernetes.io/ingress.allow-http"
 
 // nginxAnnotations are those of ingress-nginx's annotations.md and annotations-risk.md, and some that it has dropped.
 func nginxAnnotations() []annotationRow {
 	current, both := []string{nginx}, []string{nginx, generic}
 	return []annotationRow{
-		{current, "rewrite-target use-regex ssl-redirect force-ssl-redirect", handled},
+		{current, "rewrite-target", rewriteTarget},
+		{current, "use-regex", flag(useRegexp)},
+		{current, "ssl-redirect", sslRedirect},
+		{current, "force-ssl-redirect", flag(httpsOnly)},
 		{both, "allowlist-source-range whitelist-source-range", allowClients},
 		{both, "denylist-source-range", denyClients},
 		{both, "backend-protocol", backendProtocol},
@@ -112,12 +109,13 @@ func traefikAnnotations() []annotationRow {
 		{own, "router.tls.certresolver router.tls.domains.", certResolver},
 		{own, "router.tls.options", tlsOptions},
 		{own, "router.middlewares service.middlewares", closes("its middlewares", fixProtection)},
-		{own, "router.pathmatcher", closes("its path matcher", "use pathType instead, or "+orOldController, "PathPrefix")},
+		{own, "router.pathmatcher", pathMatcher},
+		{own, "router.priority", routerPriority},
 		{own, "whitelist-source-range", allowClients},
 		{own, "rate-limit", rateLimit("")},
 		{own, "app-root", appRoot},
 		{own, "router.rulesyntax", handled},
-		{own, `router.priority router.observability. router.respondingtimeouts. service.serversscheme
+		{own, `router.observability. router.respondingtimeouts. service.serversscheme
 			service.serverstransport service.passhostheader service.sticky. service.nativelb service.nodeportlb`, noEffect},
 	}
 }
@@ -169,6 +167,7 @@ func otherAnnotations() []annotationRow {
 		{aws, "auth-scope auth-session-cookie auth-session-timeout backend-protocol-version", handled},
 		{aws, "ssl-policy shield-advanced-protection manage-backend-security-group-rules actions.", noEffect},
 
+		{[]string{""}, annotationAllowHTTP, allowHTTP},
 		// GKE writes these itself.
 		{[]string{generic}, `backends forwarding-rule https-forwarding-rule target-proxy https-target-proxy url-map
 			redirect-url-map ssl-cert static-ip`, handled},

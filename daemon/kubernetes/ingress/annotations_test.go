@@ -263,11 +263,10 @@ func TestRewriteTarget(t *testing.T) {
 		{"/wear", "/", "/wear/shirts", "/"},
 		{"/", "/", "/as/it/is", "/as/it/is"},
 	} {
-		tr := translation{Ingress: &kubeapi.Ingress{Meta: kubeapi.Meta{Namespace: "apps",
-			Annotations: map[string]string{annotationRewrite: c.target}}}, settings: new(settings), found: new(mirror.Problems)}
+		tr := judge(nginx + "rewrite-target=" + c.target)
 		p := kubeapi.IngressPath{Path: c.path}
 		p.Backend.Service = &kubeapi.ServiceBackend{Name: "web"}
-		routes := tr.route("example.com", p, true)
+		routes := tr.routesOf("example.com", p)
 		if len(routes) != 1 {
 			t.Fatalf("%s: %v", c.path, *tr.found)
 		}

@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"cmp"
-	"strings"
 
 	"nodenet/daemon/kubernetes/kubeapi"
 	"nodenet/daemon/kubernetes/mirror"
@@ -65,7 +64,9 @@ func settingsOf(ing *kubeapi.Ingress, class *kubeapi.IngressClass) *settings {
 		public = defaultEntryPoints
 	}
 	s := &settings{namespace: ing.Namespace, private: isPrivate(class), publicEntryPoints: mirror.ListOf(public)}
-	s.ofTraefik = strings.Contains(class.Name, "traefik")
+	s.class = class.Name
+	s.dialect = dialectOf(class)
+	s.ofTraefik = s.dialect == ofTraefik
 	s.read(ing.Annotations)
 	return s
 }

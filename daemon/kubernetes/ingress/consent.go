@@ -56,19 +56,17 @@ func Consent(ctx context.Context, store *state.Store) error {
 }
 
 // routesInForce returns the routes of an Ingress, or closed ones while it awaits consent.
-func (r *routing) routesInForce(ing *kubeapi.Ingress, class *kubeapi.IngressClass) *outcome {
-	t := r.translate(ing, settingsOf(ing, class))
-	o := &outcome{Ingress: ing, extras: t.settings.extras, found: new(mirror.Problems)}
-	if isStoredClosed(r.sn, ing.Key()) && !hasConsent(r.sn, ing.Key()) {
-		closed := r.translate(ing, &settings{closed: true, awaitsConsent: true, private: t.settings.private})
-		if !slices.EqualFunc(closed.list, t.list, sameRoute) {
+func (r *routing) routesInForce(o *outcome) []route {
+	t := r.translate(o.Ingress, o.settings)
+	if isStoredClosed(r.sn, o.Key()) && !hasConsent(r.sn, o.Key()) {
+		waiting := settings{pathRules: o.settings.pathRules, closed: true, awaitsConsent: true, private: o.settings.private}
+		if closed := r.translate(o.Ingress, &waiting); !sameRoutes(closed.list, t.list) {
 			o.found.Add(mirror.Refused, textStaysClosed, "to apply its annotations, run `nodectl kubernetes setup --force`")
 			t = closed
 		}
 	}
-	o.routes = t.list
 	o.found.AddAll(*t.found)
-	return o
+	return t.list
 }
 
 func hasConsent(sn *state.Snapshot, key string) bool {
@@ -76,4 +74,6 @@ func hasConsent(sn *state.Snapshot, key string) bool {
 	return ok && rules.Opened && rules.Epoch == sn.Kubernetes().Epoch
 }
 
-func sameRoute(a, b route) bool { return reflect.DeepEqual(a.IngressRoute, b.IngressRoute) }
+func sameRoutes(a, b []route) bool {
+	return slices.EqualFunc(a, b, func(x, y route) bool { return reflect.DeepEqual(x.IngressRoute, y.IngressRoute) })
+}

@@ -119,8 +119,7 @@ func nodesAfterMove(v *state.View, network *state.NetworkView,
 // PoliciesAgainst returns the policies that would keep the ingress from the pods of an Ingress that is served, before
 // those have moved to nodenet's network.
 func (w *Router) PoliciesAgainst(v *state.View, ing *kubeapi.Ingress, pods []*kubeapi.Pod) (policies []string) {
-	r := routing{Router: w, checked: map[*kubeapi.Secret]checkedSecret{}}
-	for _, x := range r.translate(ing, settingsOf(ing, w.ClassOf(ing))).list {
+	for _, x := range w.routesAlone(ing, w.ClassOf(ing)) {
 		policies = append(policies, PoliciesAgainstIngress(v, x.IngressRoute, pods)...)
 	}
 	return slices.Compact(mirror.Sorted(policies))

@@ -2,13 +2,10 @@
 package ingress
 
 import (
-	"crypto/sha256"
-	"crypto/tls"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"nodenet/daemon/kubernetes/kubeapi"
 	"nodenet/daemon/kubernetes/mirror"
@@ -22,6 +19,7 @@ type Router struct {
 	outbox         *mirror.Outbox
 	Served         map[string]bool // the Ingresses of nodenet's classes, as of the last sync
 	secretsChecked map[*kubeapi.Secret]checkedSecret
+	uncertified    []string // the host names without a Secret that is valid for them, sorted
 }
 
 // NewRouter returns a router that writes the statuses of Ingresses to an outbox.
@@ -36,25 +34,26 @@ type routing struct {
 	routes  map[string]route            // by key
 	from    map[string]*kubeapi.Ingress // by the key of a route
 	hosts   map[string]*kubeapi.Ingress // whose certificate a host name has
+	covered map[string]bool             // by host name: that certificate is valid for it
+	sites   map[string]site             // by host name
 	users   map[string]hostUser         // by host name
-	keys    map[string][]byte           // the result of sync
 	checked map[*kubeapi.Secret]checkedSecret
 }
 
 // outcome is what a pass makes of an Ingress of nodenet's classes.
 type outcome struct {
 	*kubeapi.Ingress
-	routes []route // including those that give way to others
-	extras []extra
-	found  *mirror.Problems
+	settings *settings
+	routes   []route // including those that give way to others
+	found    *mirror.Problems
 }
 
 // Sync adds the routes of all Ingresses to a draft. It returns their certificates and keys, by the name of the copy.
 func (w *Router) Sync(d *mirror.Draft) map[string][]byte {
 	v := d.Snapshot.View()
 	r := routing{Router: w, sn: d.Snapshot, view: v, own: state.OwnRoutesOf(v.Ingress), routes: map[string]route{},
-		from: map[string]*kubeapi.Ingress{}, hosts: map[string]*kubeapi.Ingress{}, keys: map[string][]byte{},
-		checked: map[*kubeapi.Secret]checkedSecret{}, users: map[string]hostUser{}}
+		from: map[string]*kubeapi.Ingress{}, hosts: map[string]*kubeapi.Ingress{},
+		checked: map[*kubeapi.Secret]checkedSecret{}, users: map[string]hostUser{}, covered: map[string]bool{}}
 	public, private := mirror.StatusOf(ingressAddrs(d.Snapshot)), mirror.StatusOf(privateIngressAddrs(d.Snapshot))
 	served := map[string]bool{}
 	var outcomes []*outcome
@@ -63,9 +62,7 @@ func (w *Router) Sync(d *mirror.Draft) map[string][]byte {
 		class := w.ClassOf(ing)
 		if class != nil {
 			served[ing.Key()] = true
-			o := r.routesInForce(ing, class)
-			r.add(ing, o.routes, o.found)
-			outcomes = append(outcomes, o)
+			outcomes = append(outcomes, &outcome{Ingress: ing, settings: settingsOf(ing, class), found: new(mirror.Problems)})
 		} else {
 			d.Report(kubeapi.Ingresses.Reference(&ing.Meta), nil)
 		}
@@ -78,6 +75,7 @@ func (w *Router) Sync(d *mirror.Draft) map[string][]byte {
 			w.setIngressStatus(ing, kubeapi.Status{})
 		}
 	}
+	r.merge(outcomes)
 	claims := claimsOf(outcomes)
 	for _, o := range outcomes {
 		r.adviseOnClosed(o, claims)
@@ -93,12 +91,31 @@ func (w *Router) Sync(d *mirror.Draft) map[string][]byte {
 	mirror.SetAll(d, state.KindIngress, want)
 	mirror.SetAll[state.IngressRules](d, state.KindIngressRules, nil) // each consent has taken effect
 	mirror.ForgetProblems(d, kubeapi.Ingresses.Kind, w.Ingresses.Objects)
-	return r.keys
+	return r.keysInUse()
+}
+
+// merge translates the Ingresses, the oldest first, and settles what each means for the others.
+func (r *routing) merge(outcomes []*outcome) {
+	r.sites = sitesOf(outcomes)
+	for _, o := range outcomes {
+		o.routes = r.routesInForce(o)
+	}
+	keepProtections(outcomes)
+	applyPriorities(outcomes)
+	for _, o := range outcomes {
+		r.add(o.Ingress, o.routes, o.found)
+	}
+	r.endServerBlocks()
+	if r.LacksSecrets() {
+		r.keepCertificates(outcomes)
+	} else {
+		r.addDefaultCertificates(outcomes)
+	}
 }
 
 // translate returns the routes of an Ingress with some settings.
 func (r *routing) translate(ing *kubeapi.Ingress, s *settings) *translation {
-	t := &translation{Ingress: ing, settings: s, services: r.Services.Objects, found: new(mirror.Problems)}
+	t := &translation{Ingress: ing, settings: s, sites: r.sites, services: r.Services.Objects, found: new(mirror.Problems)}
 	t.certificate = func(secret string) string { return r.certificate(ing, secret, t.found) }
 	t.list = t.routes()
 	return t
@@ -135,24 +152,6 @@ func (r *routing) add(ing *kubeapi.Ingress, routes []route, found *mirror.Proble
 	}
 }
 
-// shareCertificate leaves a host name the certificate of its oldest Ingress that has one.
-func (r *routing) shareCertificate(ing *kubeapi.Ingress, x *spec.IngressRoute, found *mirror.Problems) {
-	if x.Certificate == "" {
-		return
-	}
-	if first := r.hosts[x.Host]; first != nil && first != ing {
-		x.Certificate = ""
-		return
-	}
-	r.hosts[x.Host] = ing
-	for _, c := range r.checked {
-		if c.name == x.Certificate {
-			r.keys[c.name] = c.text
-			c.checkFor(x.Host, found)
-		}
-	}
-}
-
 func (r *routing) checkBackend(x *spec.IngressRoute, found *mirror.Problems) {
 	if x.Service == state.ClosedService {
 		return
@@ -168,83 +167,11 @@ func (r *routing) checkBackend(x *spec.IngressRoute, found *mirror.Problems) {
 	}
 }
 
-// checkedSecret is a TLS Secret that has been parsed.
-type checkedSecret struct {
-	key  string // of the Secret
-	name string // of its copy; empty: it is invalid
-	text []byte
-	pair tls.Certificate
-	err  error
-}
-
-// The beginnings of the failures that leave the routes of an Ingress open.
-const (
-	textInvalidSecret = "cannot use the Secret "
-	textExpiredSecret = "has the Secret "
-)
-
-// maxSecret is the most that a sealed value holds, in bytes.
-const maxSecret = 60 << 10
-
-// certificate returns the name of the copy of a Secret; empty: it cannot be used.
-func (r *routing) certificate(ing *kubeapi.Ingress, name string, found *mirror.Problems) string {
-	key := ing.Namespace + "/" + name
-	fix := "create it with `kubectl create secret tls`"
-	if isCertified(ing) {
-		fix = "wait for cert-manager, or see `kubectl describe challenges -A`"
-	}
-	fix += "; until then, the cluster's CA signs a certificate"
-	secret := r.Secrets.Objects[key]
-	if secret == nil {
-		found.Add(mirror.Notice, "names the Secret "+key+", which does not exist with the type kubernetes.io/tls", fix)
-		return ""
-	}
-	c, known := r.checked[secret]
-	if !known {
-		c, known = r.secretsChecked[secret]
-	}
-	if !known {
-		c = checkSecret(secret)
-	}
-	r.checked[secret] = c
-	if c.err != nil {
-		found.Add(mirror.Refused, fmt.Sprintf("%s%s: %v", textInvalidSecret, key, c.err), fix)
-	}
-	return c.name
-}
-
-func checkSecret(secret *kubeapi.Secret) checkedSecret {
-	c := checkedSecret{key: secret.Key(), text: slices.Concat(secret.Data["tls.crt"], []byte("\n"), secret.Data["tls.key"])}
-	c.pair, c.err = tls.X509KeyPair(c.text, c.text)
-	if len(c.text) > maxSecret {
-		c.err = fmt.Errorf("it has more than %d bytes", maxSecret)
-	}
-	if c.err == nil {
-		sum := sha256.Sum256(c.text)
-		c.name = fmt.Sprintf("%s%s/%x", spec.SecretPrefix, c.key, sum[:8])
-	}
-	return c
-}
-
-// checkFor reports why clients of a host name would not accept the certificate.
-func (c *checkedSecret) checkFor(host string, found *mirror.Problems) {
-	leaf := c.pair.Leaf
-	covers := func(name string) bool { return state.CertificateCovers(name, host) }
-	switch {
-	case time.Now().After(leaf.NotAfter):
-		found.Add(mirror.Refused, fmt.Sprintf("%s%s, whose certificate expired on %s", textExpiredSecret, c.key,
-			leaf.NotAfter.UTC().Format(time.DateOnly)), "renew it")
-	case host != "" && !slices.ContainsFunc(leaf.DNSNames, covers):
-		found.Add(mirror.Notice, fmt.Sprintf("has the Secret %s, whose certificate is not for %s", c.key, host),
-			"issue it with that name as subjectAltName")
-	}
-}
-
 // ClosesRoute reports whether a problem of an Ingress keeps clients out that its controller has served.
 func ClosesRoute(problem state.ObjectProblem) bool {
 	begins := func(text string) bool { return strings.HasPrefix(problem.Text, text) }
 	if problem.Code == mirror.Refused.Name {
 		return !begins(textInvalidSecret) && !begins(textExpiredSecret)
 	}
-	return begins(textOnlyTrusted)
+	return slices.ContainsFunc([]string{textOnlyTrusted, textForeignProtection, textLeaves, textNoCertificate}, begins)
 }

@@ -26,7 +26,7 @@ func (t *translation) withPassThrough(list []route) []route {
 		if r.PassThrough && slices.ContainsFunc(list, stricter) {
 			t.found.Add(mirror.Refused, "is closed for "+r.Host+", because ssl-passthrough would skip the protection of a path",
 				"give that path its own host name")
-			list[i] = closedRoute(r.IngressRoute)[0]
+			list[i].close()
 			passed[r.Host] = false
 		}
 	}

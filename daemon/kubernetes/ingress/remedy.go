@@ -19,7 +19,7 @@ const maxCommands = 2000
 
 // hostClaim is a route that an Ingress asks for.
 type hostClaim struct {
-	route
+	*route
 	of *outcome
 }
 
@@ -29,7 +29,8 @@ type hostClaims map[string][]hostClaim
 func claimsOf(outcomes []*outcome) hostClaims {
 	claims := hostClaims{}
 	for _, o := range outcomes {
-		for _, x := range o.routes {
+		for i := range o.routes {
+			x := &o.routes[i]
 			if x.challenge {
 				continue
 			}
@@ -45,7 +46,9 @@ func claimsOf(outcomes []*outcome) hostClaims {
 // replacement returns the route of nodenet that has replaced a closed one, or nil.
 func (r *routing) replacement(x route) *spec.IngressRoute {
 	for _, own := range r.own[x.Host] {
-		if x.isClosed() && own.Key() == x.Key() {
+		// The key of a regular expression depends on the other paths of its host.
+		hasPaths := x.Conditional() && (slices.Equal(own.MatchPath, x.MatchPath) || own.Key() == x.Host+x.match.text)
+		if x.isClosed() && (own.Key() == x.Key() || hasPaths) {
 			return own
 		}
 	}
@@ -148,7 +151,7 @@ func (r *routing) displaced(o *outcome, closed []route, claims hostClaims) *host
 	for _, x := range closed {
 		own := state.OwnRoutes{x.Host: {x.IngressRoute}}
 		for _, c := range claims[x.Host] {
-			isReplacedToo := c.of == o && c.isClosed() || r.replacement(c.route) != nil
+			isReplacedToo := c.of == o && c.isClosed() || r.replacement(*c.route) != nil
 			if !isReplacedToo && own.TakenBy(c.IngressRoute) != nil {
 				return &c
 			}

@@ -2,14 +2,12 @@ package ingress
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"nodenet/daemon/kubernetes/kubeapi"
 	"nodenet/daemon/kubernetes/mirror"
@@ -21,6 +19,10 @@ import (
 // route is one of an Ingress.
 type route struct {
 	*spec.IngressRoute
+	match            match
+	priority         int  // in Traefik
+	wantsTLS         bool // it has a tls entry, or redirects HTTP
+	namesSecret      bool // in that entry
 	fallback         bool // it is the default backend of a host, and gives way to any other
 	guard            bool // it closes a path that cannot be expressed, and takes precedence
 	challenge        bool // see isChallenge
@@ -35,6 +37,7 @@ type route struct {
 type translation struct {
 	*kubeapi.Ingress
 	settings *settings
+	sites    map[string]site
 	services map[string]*kubeapi.Service
 	// certificate returns the Certificate for a Secret of the namespace; empty: it has none.
 	certificate func(secret string) string
@@ -51,7 +54,7 @@ func (t *translation) routes() (list []route) {
 	for _, rule := range t.Spec.Rules {
 		hosts = append(hosts, rule.Host)
 		for _, p := range rule.HTTP.Paths {
-			list = append(list, t.route(rule.Host, p, true)...)
+			list = append(list, t.routesOf(rule.Host, p)...)
 		}
 	}
 	if t.Spec.DefaultBackend == nil {
@@ -61,16 +64,13 @@ func (t *translation) routes() (list []route) {
 		hosts = []string{""}
 	}
 	for _, host := range slices.Compact(mirror.Sorted(hosts)) {
-		for _, r := range t.route(host, kubeapi.IngressPath{Path: "/", Backend: *t.Spec.DefaultBackend}, false) {
-			r.fallback = len(t.Spec.Rules) > 0
-			list = append(list, r)
-		}
+		list = append(list, t.defaultRoute(host)...)
 	}
 	return t.withPassThrough(list)
 }
 
 // settingsFor returns the settings of one path, and whether it is a challenge.
-func (t *translation) settingsFor(p kubeapi.IngressPath) (_ *settings, challenge bool) {
+func (t *translation) settingsFor(host string, p kubeapi.IngressPath) (_ *settings, challenge bool) {
 	s := t.settings
 	if s.awaitsConsent || p.Backend.Service == nil {
 		return s, false
@@ -82,137 +82,126 @@ func (t *translation) settingsFor(p kubeapi.IngressPath) (_ *settings, challenge
 		s = s.forBackend(svc, p.Backend.Service)
 	}
 	t.found.AddAll(s.found)
+	if by := t.sites[host].closedBy[s.class]; by != "" && !challenge && !s.closed {
+		t.found.Add(mirror.Refused, "is closed for "+cmp.Or(host, "all hosts")+", because nginx applies the annotation "+by+
+			" to the whole host", "give it a host name of its own, or "+orOldController)
+		s = new(*s)
+		s.closed = true
+	}
 	return s, challenge
 }
 
-// route returns the route of a path, or none. annotated is false for the default backend, which gets unchanged paths.
-func (t *translation) route(host string, p kubeapi.IngressPath, annotated bool) []route {
-	r := &spec.IngressRoute{Host: host, Path: cmp.Or(p.Path, "/"), Source: spec.FromKubernetes}
-	s, challenge := t.settingsFor(p)
-	annotated = annotated && !challenge
-	target := t.Annotations[annotationRewrite]
-	isPattern := annotated && (target != "" || t.Annotations[annotationRegexp] == "true")
-	switch {
-	case p.PathType == "Exact":
-		r.Exact = true
-	case isPattern && strings.ContainsAny(r.Path, regexpMarks):
-		r.MatchPath = []spec.Match{{Regexp: "(?i)^(?:" + r.Path + ")"}}
-		r.Name = patternName(r.Path)
-		r.Path = literalParent(r.Path)
-	case r.Path != "/":
-		r.Path = strings.TrimSuffix(r.Path, "/")
+// routesOf returns the routes of a path.
+func (t *translation) routesOf(host string, p kubeapi.IngressPath) (list []route) {
+	s, challenge := t.settingsFor(host, p)
+	if challenge {
+		return t.route(route{match: apiMatch(p), challenge: true}, host, p, s)
 	}
-	if annotated && target != "" && target != p.Path {
-		pattern := regexp.QuoteMeta(r.Path)
-		if r.Conditional() {
-			pattern = p.Path
-		}
-		// As in nginx, the target replaces the whole path.
-		r.Rewrites = []spec.RewriteRule{{Regexp: "(?i)^(?:" + pattern + ").*", To: nginxGroup().ReplaceAllString(target, "$${$1}")}}
+	for _, m := range t.matchesOf(host, p, s) {
+		list = append(list, t.route(route{match: m, priority: s.priorityOf(host, p)}, host, p, s)...)
 	}
-	r.Private = s.private
-	r.Clients = s.clientPrefixes()
-	if s.passThrough && !s.closed && host != "" && r.Path == "/" && !r.Exact && !r.Conditional() {
+	return list
+}
+
+// defaultRoute returns the route of the default backend for a host name, or none.
+func (t *translation) defaultRoute(host string) []route {
+	oldest := t.sites[host].oldest[t.settings.class]
+	hasRules := len(t.Spec.Rules) > 0
+	if hasRules && t.settings.dialect == ofTraefik || t.settings.dialect == ofNginx && hasRules && oldest != t.Ingress {
+		t.found.Add(mirror.Notice, "has a defaultBackend without effect, as with its old controller",
+			"add a rule for the path /, or remove it")
+		return nil
+	}
+	p := kubeapi.IngressPath{Path: "/", Backend: *t.Spec.DefaultBackend}
+	s, _ := t.settingsFor(host, p)
+	unchanged := *s
+	unchanged.rewrite = ""
+	return t.route(route{match: apiMatch(p), fallback: hasRules, priority: priorityOfDefault}, host, p, &unchanged)
+}
+
+// route completes a route. It returns none, or a closed one, if the path cannot be served.
+func (t *translation) route(x route, host string, p kubeapi.IngressPath, s *settings) []route {
+	r := &spec.IngressRoute{Host: host, Source: spec.FromKubernetes, Private: s.private, Clients: s.clientPrefixes()}
+	x.IngressRoute = r
+	x.wantsPassThrough = s.passThrough
+	site := t.sites[host]
+	site.byLength = site.byLength && !x.challenge
+	x.match.applyTo(r, site)
+	if s.passThrough && !s.closed && host != "" && x.match.isRoot() {
 		r.PassThrough = true
-		r.Rewrites = nil
 	} else {
-		t.setTLS(r)
-		r.AllowHTTP = challenge || r.AllowHTTP && !s.httpsOnly
+		t.setTLS(&x, s)
 		r.BackendTLS = s.backendTLS
 		r.BackendInsecure = r.BackendTLS // as in ingress-nginx: pods rarely have certificates of a public CA
 		r.CORS = s.cors
+		if s.rewrite != "" && s.rewrite != pathOf(p) {
+			r.Rewrites = x.match.rewriteTo(s.rewrite)
+		}
 	}
+	isTemplate := x.match.kind == byCharacters && x.match.text != pathOf(p)
 	err := t.setBackend(r, p.Backend)
-	if err == nil && annotated && (strings.Contains(nginxGroup().ReplaceAllString(target, ""), "$") || strings.Contains(target, "?") ||
-		target != "" && target[0] != '/' && target[0] != '$') {
-		err = fmt.Errorf("rewrite-target %s is no path with $1 to $9", word.Shown(target))
-	}
-	if err == nil {
+	switch {
+	case err != nil:
+	case isTemplate:
+		err = errors.New("nodenet does not read the variables of Traefik 2")
+	case s.rewrite != "" && !isRewriteTarget(s.rewrite):
+		err = fmt.Errorf("rewrite-target %s is no path with $1 to $9", word.Shown(s.rewrite))
+	default:
 		err = state.CheckMirrored(r.Key(), r)
 	}
-	if err != nil {
-		t.found.Add(mirror.Refused, fmt.Sprintf("has no route for %s: %v", word.Shown(host+p.Path), err), "")
-	}
-	switch {
-	case s.closed, err != nil && (r.Private || r.Protected()): // or a broader route would get its requests
-		list := closedRoute(r)
-		if err == nil && len(list) > 0 {
-			list[0].intended = r
-			list[0].closures = s.closures
-			list[0].wantsPassThrough = s.passThrough
+	if err == nil {
+		if s.closed {
+			x.close()
+			x.intended = r
+			x.closures = s.closures
 		}
-		return list
-	case err != nil:
+		return []route{x}
+	}
+	t.found.Add(mirror.Refused, fmt.Sprintf("has no route for %s: %v", word.Shown(host+p.Path), err), "")
+	// Without a closed route, a broader one would get the requests. Only a protection may close further paths.
+	if !x.close() || (x.guard || isTemplate) && !s.restricts() {
 		return nil
 	}
-	return []route{{IngressRoute: r, challenge: challenge, wantsPassThrough: s.passThrough}}
+	x.guard = x.guard || isTemplate
+	return []route{x}
 }
 
-// closedRoute returns a route that refuses the requests of another. If its path is invalid, it refuses more.
-func closedRoute(r *spec.IngressRoute) []route {
-	closed := state.ClosedRoute(r)
-	closed.Certificate = r.Certificate
-	guard := false
+// close makes a route refuse its requests. If its path is invalid, it refuses more. It is false if no request has its
+// host name.
+func (x *route) close() bool {
+	was := x.IngressRoute
+	closed := state.ClosedRoute(was)
+	closed.StringPrefix = was.StringPrefix
+	closed.Certificate = was.Certificate
+	if closed.Conditional() && spec.CheckRegexp(closed.MatchPath[0].Regexp) != nil {
+		closed.MatchPath = []spec.Match{{Regexp: "(?i)^" + regexp.QuoteMeta(strings.TrimSuffix(x.match.literal(), "/"))}}
+		x.guard = true
+	}
 	for state.CheckMirrored(closed.Key(), closed) != nil {
 		if closed.Path == "/" && !closed.Conditional() {
-			return nil // no request has its host name
+			return false
 		}
-		wider := spec.IngressRoute{Host: r.Host, Path: closed.Path, Source: r.Source}
+		wider := spec.IngressRoute{Host: was.Host, Path: closed.Path, Source: was.Source}
 		if !closed.Conditional() {
 			wider.Path = path.Dir(path.Clean("/" + closed.Path))
 		}
 		closed = state.ClosedRoute(&wider)
-		guard = true
+		x.guard = true
 	}
-	if r.Private { // so that `ingress add` does not replace it with a public route by mistake
+	if was.Private { // so that `ingress add` does not replace it with a public route by mistake
 		closed.Private = true
 		closed.Public = false
 	}
-	return []route{{IngressRoute: closed, guard: guard}}
+	x.IngressRoute = closed
+	return true
 }
 
-func (x route) isClosed() bool { return x.Service == state.ClosedService }
+func (x *route) isClosed() bool { return x.Service == state.ClosedService }
 
-// regexpMarks are the characters that make a path a regular expression. A dot alone is meant as a dot.
-const regexpMarks = `\+*?()|[]{}^$`
-
-var nginxGroup = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\$\{?([0-9])\}?`) })
-
-// literalParent returns the directory in which all matches of a pattern lie.
-func literalParent(pattern string) string {
-	literal := pattern[:strings.IndexAny(pattern, regexpMarks+".")]
-	rest := pattern[len(literal):]
-	switch {
-	case hasOuterAlternative(pattern):
-		return "/"
-	case strings.HasPrefix(rest, "(/|$)") && !strings.ContainsAny(rest[5:min(len(rest), 6)], "?*{"):
-		literal += "/"
-	case strings.ContainsAny(rest[:1], "?*{") && literal != "": // the last character is optional
-		literal = literal[:len(literal)-1]
-	}
-	return path.Dir(path.Clean("/" + literal + "x"))
-}
-
-// hasOuterAlternative reports whether a pattern has a | outside of all parentheses.
-func hasOuterAlternative(pattern string) bool {
-	depth := 0
-	for _, c := range pattern {
-		switch {
-		case c == '(':
-			depth++
-		case c == ')':
-			depth--
-		case c == '|' && depth <= 0:
-			return true
-		}
-	}
-	return false
-}
-
-// patternName names a route with a pattern. The ingress tries them by name, and nginx tries the longest first.
-func patternName(pattern string) string {
-	sum := sha256.Sum256([]byte(pattern))
-	return fmt.Sprintf("p%04d-%x", max(0, 9999-len(pattern)), sum[:4])
+// keepsOutMore reports whether a route may refuse a client of another one.
+func (x *route) keepsOutMore(other *route) bool {
+	hasOtherClients := len(x.Clients) > 0 && !slices.Equal(x.Clients, other.Clients) // so has a closed one
+	return hasOtherClients || x.Private && !other.Private
 }
 
 func (t *translation) setBackend(r *spec.IngressRoute, b kubeapi.IngressBackend) error {
@@ -226,18 +215,19 @@ func (t *translation) setBackend(r *spec.IngressRoute, b kubeapi.IngressBackend)
 }
 
 // setTLS gives a route its certificate. As with ingress-nginx, a host with TLS redirects plain HTTP.
-func (t *translation) setTLS(r *spec.IngressRoute) {
+func (t *translation) setTLS(x *route, s *settings) {
 	hasTLS := false
 	for _, tls := range t.Spec.TLS {
-		covers := func(name string) bool { return state.CertificateCovers(name, r.Host) }
+		covers := func(name string) bool { return state.CertificateCovers(name, x.Host) }
 		if len(tls.Hosts) > 0 && !slices.ContainsFunc(tls.Hosts, covers) {
 			continue
 		}
 		hasTLS = true
-		if tls.SecretName != "" && (r.Certificate == "" || slices.Contains(tls.Hosts, r.Host)) {
-			r.Certificate = t.certificate(tls.SecretName)
+		if tls.SecretName != "" && (x.Certificate == "" || slices.Contains(tls.Hosts, x.Host)) {
+			x.Certificate = t.certificate(tls.SecretName)
+			x.namesSecret = true
 		}
 	}
-	forced := t.Annotations[annotationForceTLS] == "true" || t.Annotations[annotationAllowHTTP] == "false"
-	r.AllowHTTP = !forced && (!hasTLS || t.Annotations[annotationRedirect] == "false")
+	x.wantsTLS = hasTLS || s.httpsOnly
+	x.AllowHTTP = x.challenge || !s.httpsOnly && (!hasTLS || s.allowsHTTP)
 }

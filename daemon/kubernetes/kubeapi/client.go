@@ -129,6 +129,21 @@ func (c *Client) ClusterID(ctx context.Context) (string, error) {
 	return ns.UID, nil
 }
 
+// MayListSecrets reports whether the client's credentials may list the Secrets of all namespaces.
+func (c *Client) MayListSecrets(ctx context.Context) (bool, error) {
+	const question = `{"spec": {"resourceAttributes": {"verb": "list", "resource": "secrets"}}}`
+	body, err := c.do(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", []byte(question))
+	if err != nil {
+		return false, err
+	}
+	defer body.Close()
+	var review struct{ Status struct{ Allowed bool } }
+	if err := json.NewDecoder(body).Decode(&review); err != nil {
+		return false, fmt.Errorf("read the response: %w", err)
+	}
+	return review.Status.Allowed, nil
+}
+
 // SetStatus replaces the addresses of a Service or an Ingress. It fails with 409 if the object has changed since.
 func SetStatus[T any](ctx context.Context, c *Client, r Resource[T], of *Meta, status Status) error {
 	type version struct {

@@ -14,6 +14,7 @@ import (
 type Kubeconfig struct {
 	// Node is the name that Kubernetes has for this node; empty: the file does not have it.
 	Node   string
+	User   string // its name in the file
 	config *rest.Config
 }
 
@@ -46,6 +47,9 @@ func newKubeconfig(path string, file *clientcmdapi.Config) (*Kubeconfig, error) 
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	k := &Kubeconfig{config: config}
+	if context := file.Contexts[file.CurrentContext]; context != nil {
+		k.User = context.AuthInfo
+	}
 	if node, ok := strings.CutPrefix(file.CurrentContext, nodeContext); ok {
 		k.Node = node
 	}
@@ -55,8 +59,8 @@ func newKubeconfig(path string, file *clientcmdapi.Config) (*Kubeconfig, error) 
 // Client returns a client with the file's credentials.
 func (k *Kubeconfig) Client() (*Client, error) { return newClient(rest.CopyConfig(k.config)) }
 
-// WithToken returns the text of a kubeconfig for the same server, with a token as its only credential.
-func (k *Kubeconfig) WithToken(node, token string) ([]byte, error) {
+// WithToken returns the text of a kubeconfig for the same server, with the token of a user as its only credential.
+func (k *Kubeconfig) WithToken(node, user, token string) ([]byte, error) {
 	c := k.config
 	cluster := &clientcmdapi.Cluster{Server: c.Host, TLSServerName: c.ServerName, InsecureSkipTLSVerify: c.Insecure,
 		CertificateAuthorityData: c.CAData}
@@ -70,7 +74,7 @@ func (k *Kubeconfig) WithToken(node, token string) ([]byte, error) {
 	return clientcmd.Write(clientcmdapi.Config{
 		CurrentContext: nodeContext + node,
 		Clusters:       map[string]*clientcmdapi.Cluster{name: cluster},
-		AuthInfos:      map[string]*clientcmdapi.AuthInfo{name: {Token: token}},
-		Contexts:       map[string]*clientcmdapi.Context{nodeContext + node: {Cluster: name, AuthInfo: name}},
+		AuthInfos:      map[string]*clientcmdapi.AuthInfo{user: {Token: token}},
+		Contexts:       map[string]*clientcmdapi.Context{nodeContext + node: {Cluster: name, AuthInfo: user}},
 	})
 }

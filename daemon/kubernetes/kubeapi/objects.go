@@ -111,6 +111,7 @@ type Pod struct {
 
 // Container is one of a pod.
 type Container struct {
+	Command, Args []string
 	RestartPolicy string // Always makes an init container a sidecar
 	Ports         []struct {
 		Name, Protocol string

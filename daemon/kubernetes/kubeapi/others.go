@@ -9,8 +9,12 @@ import (
 
 // The resources of other controllers. A cluster may lack them.
 var (
-	AddressPools  = resource[AddressPool]("IPAddressPool", "metallb.io/v1beta1", "ipaddresspools", true)
-	Gateways      = resource[Plain]("Gateway", "gateway.networking.k8s.io/v1", "gateways", true)
+	AddressPools = resource[AddressPool]("IPAddressPool", "metallb.io/v1beta1", "ipaddresspools", true)
+	Gateways     = resource[Plain]("Gateway", "gateway.networking.k8s.io/v1", "gateways", true)
+	TLSStores    = []Resource[TLSStore]{
+		resource[TLSStore]("TLSStore", "traefik.io/v1alpha1", "tlsstores", true),
+		resource[TLSStore]("TLSStore", "traefik.containo.us/v1alpha1", "tlsstores", true),
+	}
 	TraefikRoutes = []Resource[Plain]{
 		resource[Plain]("IngressRoute", "traefik.io/v1alpha1", "ingressroutes", true),
 		resource[Plain]("IngressRouteTCP", "traefik.io/v1alpha1", "ingressroutetcps", true),
@@ -25,6 +29,15 @@ type AddressPool struct {
 	Spec struct {
 		Addresses  []string
 		AutoAssign *bool // nil: true
+	}
+}
+
+// TLSStore has the certificates that Traefik uses beside those of Ingresses.
+type TLSStore struct {
+	Meta `json:"metadata"`
+	Spec struct {
+		DefaultCertificate struct{ SecretName string }
+		Certificates       []struct{ SecretName string }
 	}
 }
 

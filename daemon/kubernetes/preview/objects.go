@@ -196,6 +196,7 @@ func (p *preview) checkOtherClasses(ctx context.Context) error {
 		if err := p.RunPass(ctx); err != nil {
 			return err
 		}
+		p.checkTraefikNames()
 		condition := ", if nodenet serves the class " + word.Shown(name)
 		if name == "" {
 			condition = ", if nodenet serves the default class"

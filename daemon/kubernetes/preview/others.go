@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"regexp"
+	"slices"
 	"strings"
 
 	"go4.org/netipx"
@@ -79,22 +81,41 @@ func (p *preview) checkOtherRoutes(ctx context.Context) {
 
 // checkCorefile lists what the cluster's CoreDNS does, and nodenet would not.
 func (p *preview) checkCorefile(ctx context.Context) {
-	object := fmt.Sprintf("%s %s/coredns", kubeapi.ConfigMaps.Kind, kubeapi.SystemNamespace)
-	settings, err := kubeapi.Get(ctx, p.Client, kubeapi.ConfigMaps, kubeapi.SystemNamespace, "coredns")
-	if kubeapi.HasCode(err, http.StatusNotFound) {
-		return
-	}
+	all, err := p.corefiles(ctx)
 	if err != nil {
-		p.unread(topicDNS, object, err)
-		return
+		p.unread(topicDNS, "the ConfigMap of CoreDNS", err)
 	}
-	differences, err := corefile.Differences(settings.Data["Corefile"], p.Config)
-	if err != nil {
-		p.unread(topicDNS, object, err)
+	for _, settings := range all {
+		differences, err := corefile.Differences(settings.Data["Corefile"], p.Config)
+		if err != nil {
+			p.unread(topicDNS, kubeapi.ConfigMaps.Kind+" "+settings.Key(), err)
+		}
+		object := "Corefile"
+		if settings.Name != corednsName {
+			object += " of " + settings.Key()
+		}
+		for _, d := range differences {
+			fix := strings.Split(strings.ReplaceAll(strings.TrimSpace(d.Fix), "\t", "    "), "\n")
+			p.add(Finding{Topic: topicDNS, Object: object, Text: fmt.Sprintf("line %d %s", d.Line, d.Text),
+				Fix: fix[0], Nodefile: fix[1:]})
+		}
 	}
-	for _, d := range differences {
-		fix := strings.Split(strings.ReplaceAll(strings.TrimSpace(d.Fix), "\t", "    "), "\n")
-		p.add(Finding{Topic: topicDNS, Object: "Corefile", Text: fmt.Sprintf("line %d %s", d.Line, d.Text),
-			Fix: fix[0], Nodefile: fix[1:]})
+}
+
+// corednsName is that of kubeadm's ConfigMap, the only one that nodenet's token may read.
+const corednsName = "coredns"
+
+// corefiles returns the ConfigMaps of the cluster's DNS. Their names differ, as in RKE2 and Helm's chart, so it goes by
+// the plugin that serves Services. A node-local cache lacks that.
+func (p *preview) corefiles(ctx context.Context) ([]*kubeapi.ConfigMap, error) {
+	all, err := kubeapi.List(ctx, p.Client, kubeapi.ConfigMaps.Where(kubeapi.SystemNamespace, ""))
+	if kubeapi.HasCode(err, http.StatusForbidden) {
+		if usual, err := kubeapi.Get(ctx, p.Client, kubeapi.ConfigMaps, kubeapi.SystemNamespace, corednsName); err == nil {
+			return []*kubeapi.ConfigMap{usual}, nil
+		}
 	}
+	plugin := regexp.MustCompile(`(?m)^[^#\n]*(^|[\s{])kubernetes(\s|$)`)
+	return slices.DeleteFunc(all, func(m *kubeapi.ConfigMap) bool {
+		return m.Name != corednsName && !plugin.MatchString(m.Data["Corefile"])
+	}), err
 }

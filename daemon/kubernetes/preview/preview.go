@@ -65,6 +65,7 @@ type preview struct {
 	DryRun
 	ingressAt map[netip.Addr]bool // see ingressAddresses
 	planned   map[string]bool     // the classes that another controller still has
+	ofTraefik []*kubeapi.Ingress
 	// isFirst is set if nodenet does not serve the cluster yet. Otherwise the set-up of one more node changes no object.
 	isFirst  bool
 	findings []Finding
@@ -74,6 +75,7 @@ type preview struct {
 func Findings(ctx context.Context, run DryRun) ([]Finding, error) {
 	isFirst := run.Store.Snapshot().Kubernetes().Cluster == ""
 	p := &preview{DryRun: run, isFirst: isFirst, planned: map[string]bool{}}
+	p.ofTraefik = p.ingressesOfTraefik()
 	if err := p.assumeSetUp(ctx); err != nil {
 		return nil, err
 	}
@@ -90,6 +92,8 @@ func Findings(ctx context.Context, run DryRun) ([]Finding, error) {
 	}
 	p.ingressAt = p.ingressAddresses()
 	p.checkObjects()
+	p.checkDefaultCertificates(ctx)
+	p.checkTraefikNames()
 	if p.OnlyRefusals {
 		return slices.DeleteFunc(p.sortedFindings(), func(f Finding) bool { return !f.NeedsForce }), nil
 	}

@@ -23,6 +23,8 @@ type Host struct {
 	DNS        []netip.Addr // the resolvers of pods
 	Domain     string       // of the cluster; empty: none is set
 	Proxy      bool         // kube-proxy runs
+	// AdminKubeconfig is that which kubeadm, k3s or RKE2 leaves on a control-plane node; empty: this is none.
+	AdminKubeconfig string
 	// ServiceRanges are known only where an API server runs.
 	ServiceRanges []netip.Prefix
 	NodePorts     spec.PortRange // elsewhere, the default
@@ -50,6 +52,7 @@ func find(root string) *Host {
 	}
 	h := &Host{NodeName: HostName(), NodePorts: spec.PortRange{First: 30000, Last: 32767}}
 	found := false
+	hasAPIServer := false
 	for _, p := range processes(root, "kube", "k3s") {
 		switch {
 		case p.name == "kubelet":
@@ -57,10 +60,12 @@ func find(root string) *Host {
 			h.readKubelet(root, p)
 		case isK3s(p):
 			found = true
+			hasAPIServer = hasAPIServer || p.name == "k3s-server"
 			h.readK3s(root)
 		case p.name == "kube-proxy":
 			h.Proxy = true
 		case p.name == "kube-apiserver":
+			hasAPIServer = true
 			h.ServiceRanges = parseAll(p.flag("service-cluster-ip-range"), netip.ParsePrefix)
 			if first, last, err := word.Ports(p.flag("service-node-port-range")); err == nil {
 				h.NodePorts = spec.PortRange{First: first, Last: max(first, last)}
@@ -70,7 +75,19 @@ func find(root string) *Host {
 	if !found {
 		return nil
 	}
+	if hasAPIServer {
+		h.AdminKubeconfig = adminKubeconfig(root)
+	}
 	return h
+}
+
+func adminKubeconfig(root string) string {
+	for _, path := range []string{"/etc/kubernetes/admin.conf", "/etc/rancher/k3s/k3s.yaml", "/etc/rancher/rke2/rke2.yaml"} {
+		if _, err := os.Stat(filepath.Join(root, path)); err == nil {
+			return path
+		}
+	}
+	return ""
 }
 
 // ResolversAtBoot returns the resolvers that kubeadm's kubelet is going to give to pods, for a host where it has yet to

@@ -75,3 +75,12 @@ func TestOnlyAKubeletOfThisHostCounts(t *testing.T) {
 		t.Errorf("found %+v", h)
 	}
 }
+
+func TestOnlyAControlPlaneHasAnAdministrator(t *testing.T) {
+	for commands, want := range map[string]string{"kubelet": "", "kubelet kube-apiserver": "/etc/kubernetes/admin.conf"} {
+		root := hostWith(t, map[string]string{"etc/kubernetes/admin.conf": ""}, strings.Fields(commands)...)
+		if got := find(root).AdminKubeconfig; got != want {
+			t.Errorf("with %s: got %q, want %q", commands, got, want)
+		}
+	}
+}

@@ -35,6 +35,7 @@ func TestSystemKubernetes(t *testing.T) {
 		lab.Follow(lab.Steps[0].Section)
 	}
 	w.mistakes()
+	w.workerReadsNoSecrets()
 	w.fromTheLAN()
 	w.policies()
 	w.secondRange()
@@ -85,6 +86,18 @@ func (w world) mistakes() {
 	w.box.Until("nodectl service show watch | grep ^affinity")
 	w.s.Want(w.box.Run("nodectl service show watch"), `announce +yes`, `watch-\S+ +server[12]`)
 	w.server1.Run("nodectl kubernetes manifest --pool 192.168.1.200-192.168.1.209 | kubectl apply -f -")
+}
+
+// workerReadsNoSecrets tries both credentials of server2. An earlier manifest gave its token the right.
+func (w world) workerReadsNoSecrets() {
+	const canI = "kubectl --kubeconfig /etc/nodenet/nodenet.kubeconfig auth can-i list secrets -A"
+	w.server1.Run(`kubectl patch clusterrole nodenet --type json \
+		-p '[{"op": "add", "path": "/rules/-", "value": {"apiGroups": [""], "resources": ["secrets"], "verbs": ["list"]}}]'`)
+	w.server2.Until("nodectl status -o json | grep kubernetes-secrets-exposed")
+	w.server1.Run("nodectl kubernetes manifest | kubectl apply -f -; " + canI)
+	w.server2.Until("{ " + canI + " || true; } | grep -x no")
+	w.s.Want(w.server2.Run("! kubectl --kubeconfig /etc/kubernetes/kubelet.conf -n kube-system get secret nodenet-secrets 2>&1"),
+		"Forbidden")
 }
 
 func (w world) fromTheLAN() {
