@@ -168,7 +168,7 @@ func handOver(sn *state.Snapshot, node state.NodeID, drop []string) (*handover, 
 	for _, l := range h.losses {
 		names := slices.DeleteFunc(l.names, func(name string) bool { return slices.Contains(drop, name) })
 		if len(names) > 0 {
-			texts = append(texts, fmt.Sprintf("%s would give way to %s", l.title, l.successor))
+			texts = append(texts, fmt.Sprintf("%s would be replaced by %s", l.title, l.successor))
 			flags = append(flags, names...)
 		}
 	}
