@@ -179,12 +179,15 @@ func TestClosedUntilKnown(t *testing.T) {
 	db, service := labelsOf("app=db"), labelsOf("nodenet.io/service.db=db")
 	for name, c := range map[string]struct {
 		kind     string
+		noAPI    bool
 		policies []spec.Policy
 		want     string // what passes
 	}{
 		"no policy":           {want: "in out dns"},
 		"Docker, no policy":   {kind: state.EndpointDocker, want: "out dns"},
 		"Podman, no policy":   {kind: state.EndpointPodman, want: "out dns"},
+		"no API, no policy":   {kind: state.EndpointPodman, noAPI: true, want: "in out dns"},
+		"no API, a policy":    {kind: state.EndpointPodman, noAPI: true, policies: []spec.Policy{{Namespace: "x", Selector: db, DenyIngress: true}}, want: "out dns"},
 		"Podman, egress":      {kind: state.EndpointPodman, policies: []spec.Policy{{Namespace: "x", Selector: db, DenyEgress: true}}, want: "dns"},
 		"Docker, open to all": {kind: state.EndpointDocker, policies: []spec.Policy{{Namespace: "x", Ingress: port(80)}}, want: "out dns"},
 		"another namespace":   {policies: []spec.Policy{{Namespace: "y", DenyIngress: true}}, want: "in out dns"},
@@ -199,7 +202,7 @@ func TestClosedUntilKnown(t *testing.T) {
 			w := newPolicyWorld()
 			w.endpoint("new.x", selfID, "10.244.0.2", "job=a")
 			w.endpoint("peer.z", otherID, "10.244.1.2")
-			w.endpoints["new.x"].Kind, w.endpoints["new.x"].Container = c.kind, &state.Container{Pending: true}
+			w.endpoints["new.x"].Kind, w.endpoints["new.x"].Container = c.kind, &state.Container{Pending: true, NoAPI: c.noAPI}
 			for i, p := range c.policies {
 				p.Name = string(rune('a' + i))
 				w.policies[p.Key()] = &p

@@ -193,7 +193,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) || n.nomad.LabelsFollow(a) ||
 				n.kubernetes.LabelsFollow(a)
 		},
-		Held: n.leases.Offered, Advertise: advertise, Boot: n.boot,
+		LacksAPI: func(a *spec.Attachment) bool { return n.docker.LacksAPI(a) || n.podman.LacksAPI(a) },
+		Held:     n.leases.Offered, Advertise: advertise, Boot: n.boot,
 		Resolver: n.resolver, Crashes: n.crashes, Pods: n.kubernetes,
 	})
 	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver,

@@ -167,5 +167,5 @@ func (v *View) selectorsOf(namespace, name string) []map[string]string {
 // labelsAwaited reports whether the endpoint is a container whose runtime has yet to tell if it has LabelAllowFrom.
 // Other runtimes pass that label with the attachment.
 func (e *Endpoint) labelsAwaited() bool {
-	return e.Pending() && slices.Contains([]string{EndpointDocker, EndpointPodman}, e.Kind)
+	return e.Pending() && !e.Container.NoAPI && slices.Contains([]string{EndpointDocker, EndpointPodman}, e.Kind)
 }

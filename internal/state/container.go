@@ -28,6 +28,9 @@ type Container struct {
 	Netns    string   `cbor:"6,keyasint,omitempty"` // path of its network namespace, on its node
 	// Uplink is set when its default route is on a network of its runtime, such as Docker's bridge.
 	Uplink bool `cbor:"7,keyasint,omitempty"`
+	// NoAPI is set with Pending if its runtime had no API to ask. Its labels may never arrive, so only stored policies
+	// close it.
+	NoAPI bool `cbor:"8,keyasint,omitempty"`
 }
 
 func (c *Container) validate() error {

@@ -78,6 +78,8 @@ type Options struct {
 	Boot        string                                  // see ThisBoot
 	// LabelsFollow reports whether a runtime will describe a new attachment; nil: none does.
 	LabelsFollow func(*spec.Attachment) bool
+	// LacksAPI reports whether that runtime cannot be asked, now or in a moment; nil: each can.
+	LacksAPI func(*spec.Attachment) bool
 	// Filtered returns once the packet rules of a revision are in the kernel; nil: nothing waits for them.
 	Filtered func(ctx context.Context, rev uint64) error
 	// Gateways returns the next hops of the default routes in a network namespace; nil: they are unknown.

@@ -48,7 +48,8 @@ func (c *Attachments) container(a *spec.Attachment, i *spec.Interface) *state.Co
 	if !pending && len(a.Names) == 0 && a.Kind != state.EndpointNomad {
 		return nil
 	}
-	return &state.Container{Names: a.Names, Pending: pending, Unproven: true, Netns: a.Netns}
+	noAPI := pending && c.LacksAPI != nil && c.LacksAPI(a)
+	return &state.Container{Names: a.Names, Pending: pending, NoAPI: noAPI, Unproven: true, Netns: a.Netns}
 }
 
 // Describe gives an attachment its names, labels and ports. Unless d has a namespace, its

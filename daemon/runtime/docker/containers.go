@@ -90,6 +90,10 @@ func newContainers(env controller.Env, c *client, r runtime) *containers {
 // labelsFollow does not depend on the API: a container whose labels cannot be read stays pending.
 func (cs *containers) labelsFollow(a *spec.Attachment) bool { return a.Kind == cs.kind }
 
+func (cs *containers) lacksAPI(a *spec.Attachment) bool {
+	return a.Kind == cs.kind && !cs.client.listens()
+}
+
 // markUnread makes those containers pending that were attached without the mark, and never described. A description
 // would have replaced the path of the network namespace.
 func (cs *containers) markUnread(sn *state.Snapshot) (ops []state.Op) {
@@ -99,6 +103,7 @@ func (cs *containers) markUnread(sn *state.Snapshot) (ops []state.Op) {
 			continue
 		}
 		c.Pending = true
+		c.NoAPI = true
 		marked := *e
 		marked.Container = &c
 		ops = append(ops, state.Put(state.Owner, state.KindEndpoint, e.ID, marked))

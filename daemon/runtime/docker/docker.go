@@ -222,6 +222,9 @@ func (d *Docker) Status() (s health.Report, ok bool) {
 // LabelsFollow reports whether a new attachment is Docker's, whose labels are read once it runs.
 func (d *Docker) LabelsFollow(a *spec.Attachment) bool { return d.containers.labelsFollow(a) }
 
+// LacksAPI reports whether a new attachment is Docker's, and Docker has no socket.
+func (d *Docker) LacksAPI(a *spec.Attachment) bool { return d.containers.lacksAPI(a) }
+
 // reservedFor is how long an address may wait for its container, which dockerd connects
 // within seconds unless it ends in between.
 const reservedFor = 10 * time.Minute

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -29,6 +30,7 @@ type Podman struct {
 	client     *client
 	containers *containers
 	socket     socketUnit
+	hasUnit    func() bool // asks systemd once, when a container first needs the socket
 }
 
 // PodmanOptions are the options of Podman.
@@ -46,6 +48,7 @@ func NewPodman(o PodmanOptions) *Podman {
 		socket = filepath.Join(filepath.Dir(o.Config.Node.Socket), "podman.sock")
 	}
 	p := &Podman{PodmanOptions: o, client: newClient(socket), socket: newSocketUnit(o.Config.Node.Socket)}
+	p.hasUnit = sync.OnceValue(func() bool { return p.socket.exists(context.Background()) })
 	p.containers = newContainers(o.Env, p.client, runtime{
 		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return c.ID },
@@ -67,6 +70,11 @@ func (p *Podman) Run(ctx context.Context) error {
 
 // LabelsFollow reports whether a new attachment is Podman's, whose labels are read once it runs.
 func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.labelsFollow(a) }
+
+// LacksAPI reports whether a new attachment is Podman's, whose socket neither listens nor can be started.
+func (p *Podman) LacksAPI(a *spec.Attachment) bool {
+	return p.containers.lacksAPI(a) && !p.hasUnit()
+}
 
 // Status reports the problems of Podman's containers.
 func (p *Podman) Status() (r health.Report) {

@@ -51,9 +51,14 @@ func newSocketUnit(control string) socketUnit {
 	return u
 }
 
-// start reports false if the host has no such unit, or has masked it.
+// exists reports false if the host has no such unit, or has masked it.
+func (u socketUnit) exists(ctx context.Context) bool {
+	return u.units != nil && u.units.Loaded(ctx, podmanUnit)
+}
+
+// start reports false unless the unit exists.
 func (u socketUnit) start(ctx context.Context) (started bool, _ error) {
-	if u.units == nil || !u.units.Loaded(ctx, podmanUnit) {
+	if !u.exists(ctx) {
 		return false, nil
 	}
 	if err := u.units.Do(ctx, "start", podmanUnit); err != nil {

@@ -45,7 +45,7 @@ func TestPodman(t *testing.T) {
 	if s, ok := report.Shown(p.Status()); !ok || !strings.Contains(s.Detail, "start `podman.socket`") {
 		t.Errorf("status: %+v", s)
 	}
-	if !p.LabelsFollow(&spec.Attachment{Kind: state.EndpointPodman}) {
+	if a := (&spec.Attachment{Kind: state.EndpointPodman}); !p.LabelsFollow(a) || !p.LacksAPI(a) {
 		t.Error("a container would be open to all")
 	}
 	env.Put(state.Del(state.Owner, state.KindEndpoint, web.ID))

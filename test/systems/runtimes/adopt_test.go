@@ -73,6 +73,8 @@ until nc 203.0.113.10 9000 <&3; do sleep 0.1; done'`)
 func TestSystemAdoptPodman(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 1})
 	m := podman(s, 1)
+	m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
+	m.sees("ls /node/podman.sock", "podman.sock")
 	m.container("old", "", "sleep 1000")
 	s.Want(s.Fail("node1", "nodectl runtime adopt"), "run `podman network create -d nodenet pods` first")
 	m.run("podman network create -d nodenet pods")

@@ -82,7 +82,6 @@ func TestSystemDockerOverIPv6(t *testing.T) {
 	s.Run("node1", "nodectl policy rm only.storage")
 
 	t.Log("Podman")
-	m.startPodmanAPI()
 	m.run("podman network create -d nodenet storage")
 	m.container("pod", "--network storage -p 8050:80 -p 192.168.1.11:8051:80 -p [::]:8052:80",
 		"sh -c 'echo from Podman >/index.html; exec httpd -f'")

@@ -19,6 +19,8 @@ func TestSystemLabelled(t *testing.T) {
 			m := podman(s, 1)
 			m.run("podman network create -d nodenet pods && podman network create -d nodenet back && " +
 				"tar -C /bb -c . | podman import - bb")
+			m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
+			m.sees("ls /node/podman.sock", "podman.sock")
 			return m
 		},
 	} {

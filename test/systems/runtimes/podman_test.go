@@ -19,15 +19,7 @@ func podman(s *scenario.Scenario, i int) *machine {
 	s.T().Helper()
 	m := onNode(s, i)
 	m.run("mkdir -p /usr/lib/netavark && ln -s ../../bin/nodectl /usr/lib/netavark/nodenet")
-	m.startPodmanAPI()
 	return m
-}
-
-// startPodmanAPI stands in for podman.socket, since the machine has no systemd.
-func (m *machine) startPodmanAPI() {
-	m.s.T().Helper()
-	m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
-	m.sees("ls /node/podman.sock", "podman.sock")
 }
 
 // container starts a container of /bb, which needs no image, with the flags.
@@ -110,6 +102,7 @@ func TestSystemPod(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 1})
 	m := podman(s, 1)
 	m.run("podman network create -d nodenet apps && tar -C /bb -c . | podman import - bb")
+	m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
 	m.run("podman pod create --infra-image bb --infra-command 'sleep 1000' --network apps -p 8080:80 --label nodenet.io/service=buy:80 shop")
 	m.run("podman run -d --pod shop --rootfs /bb httpd -f -p 80 -h /etc")
 	m.container("client", "--network apps", "sleep 1000")
@@ -129,6 +122,7 @@ func TestSystemPodmanLabels(t *testing.T) {
 	one, two := podman(s, 1), podman(s, 2)
 	for _, m := range []*machine{one, two} {
 		m.run("podman network create -d nodenet apps")
+		m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
 	}
 	two.container("client", "--network apps", "sleep 1000")
 	one.container("a", "--network apps --label nodenet.io/service=web:80 --health-cmd 'test -e /ok'", "httpd -f -p 80 -h /etc")
