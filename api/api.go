@@ -63,7 +63,7 @@ const (
 	PathEvicted    = "/v1/node/evicted" // []Evicted; DELETE ?key=NAME or ID lets it in again
 	PathDrain      = "/v1/node/drain"   // ?node=NAME: NodeDrain; POST DrainRequest → NodeDrain
 	PathKubernetes = "/v1/kubernetes"   // POST KubernetesRequest → Changes
-	PathLeave      = "/v1/leave"        // POST LeaveRequest → Departure
+	PathLeave      = "/v1/leave"        // POST Empty → Departure
 
 	PathPeers    = "/v1/peers"         // []Peer
 	PathWait     = "/v1/wait"          // ?revision=R&converged=true&timeout=30s: a stream of Progress, one a line

@@ -23,8 +23,10 @@ type ApplyRequest struct {
 	Adopt bool `json:"adopt,omitempty"`
 	// Force lets Prune go ahead although the Objects look like a part of the file only. It also accepts a floating
 	// IP for DNS that another machine has.
-	Force   bool         `json:"force,omitempty"`
-	Objects spec.Objects `json:"objects"`
+	Force bool `json:"force,omitempty"`
+	// KeepProtections refuses the loss of any protection that WithDrop does not name, as for a command.
+	KeepProtections bool         `json:"keepProtections,omitempty"`
+	Objects         spec.Objects `json:"objects"`
 }
 
 // What an ApplyRequest does to an object.
@@ -52,6 +54,10 @@ type Applied struct {
 	Warnings  []string       `json:"warnings,omitempty"`
 	// Problems are those of the request's objects that are stored but not in force. Warnings has their texts too.
 	Problems []Problem `json:"problems,omitempty"`
+	// Lapses are the protections that the changes end. Warnings has their texts too.
+	Lapses []Lapse `json:"lapses,omitempty"`
+	// Refusal is set by Diff if Apply would refuse some of them.
+	Refusal string `json:"refusal,omitempty"`
 }
 
 // Export is what commands have stored for the whole cluster. It includes secrets.

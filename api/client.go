@@ -277,6 +277,9 @@ func (c *Client) request(ctx context.Context, method, path string, body any) (_ 
 			return nil, err
 		}
 	}
+	if drops := Drops(ctx); len(drops) > 0 && method == http.MethodPost {
+		path += "?" + url.Values{DropParameter: {strings.Join(drops, ",")}}.Encode()
+	}
 	if c.node != "" {
 		method, path, encoded = http.MethodGet, forwardPath(c.node, method, path, encoded), nil
 	}

@@ -94,16 +94,9 @@ type ForgetRequest struct {
 	Quarantine spec.Duration `json:"quarantine,omitzero"`
 	// Evict shuts the node out first, so that it may still run.
 	Evict bool `json:"evict,omitempty"`
-	// Drop names the protections that may be lost with the node, such as "policy" or "user".
-	Drop []string `json:"drop,omitempty"`
 }
 
-// LeaveRequest asks a node to leave its cluster.
-type LeaveRequest struct {
-	Drop []string `json:"drop,omitempty"` // as in ForgetRequest
-}
-
-// Departure is the response to a LeaveRequest.
+// Departure is the response of a node that leaves its cluster.
 type Departure struct {
 	Kept []string `json:"kept,omitempty"` // as in Forgotten
 }

@@ -23,11 +23,14 @@ const (
 	EventNode     = "node"     // a node started, stopped, died, returned or left
 	EventWay      = "way"      // the way between two nodes failed or recovered
 	EventStatus   = "status"   // a line of a node's status became faulty, or recovered
+	// EventProtection: a password, an allowlist or a policy no longer applies.
+	EventProtection = "protection"
 )
 
 // EventKinds returns the kinds that this version records.
 func EventKinds() []string {
-	return []string{EventChange, EventWorkload, EventBackend, EventService, EventNode, EventWay, EventStatus}
+	return []string{EventChange, EventWorkload, EventBackend, EventService, EventNode, EventWay, EventStatus,
+		EventProtection}
 }
 
 // CommandHeader has the Command of a change, escaped as a path of a URL.

@@ -42,7 +42,9 @@ type IngressRoute struct {
 	Ready   int    `json:"ready"`
 	Total   int    `json:"total"`
 	Problem string `json:"problem,omitempty"` // why it leads nowhere
-	Access  string `json:"access,omitempty"`  // AccessPublic or AccessPrivate, as in force
+	Access  string `json:"access,omitempty"`  // one of the Access constants, as in force
+	// Restrictions are the directives that limit its clients: client, user, forward_auth, and its service's source.
+	Restrictions []string `json:"restrictions,omitempty"`
 	// Denial is set if policies keep the ingress of some nodes from backends.
 	Denial *RouteDenial `json:"denial,omitempty"`
 }

@@ -52,6 +52,8 @@ type Subnet struct {
 const (
 	AccessPublic  = "public"
 	AccessPrivate = "private"
+	// AccessRestricted is not private, but has an allowlist or a login.
+	AccessRestricted = "restricted"
 )
 
 // NodeExposure lists the targets on a node that clients outside the cluster can reach.

@@ -33,7 +33,7 @@ var dhcpSettings = []Setting[Network]{
 		}},
 	dnsAddressSetting,
 	Flag("guest", "on a LAN, give machines DNS but no trust and no names of other networks",
-		func(n *Network) *bool { return &n.Guest }),
+		func(n *Network) *bool { return &n.Guest }).AsProtection(),
 	Flag("ipv6", "assign machines an IPv6 address too", func(n *Network) *bool { return &n.DHCPv6 }),
 	Each("relay", "ADDR...", "DHCP relays of a LAN that no node is on, by their addresses there",
 		func(n *Network) *[]netip.Addr { return &n.Relays }, hostAddr4),

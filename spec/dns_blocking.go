@@ -45,7 +45,8 @@ var BlocklistSettings = []Setting[Blocklist]{
 		func(b *Blocklist) *Duration { return &b.Refresh }, upToDays(30)),
 	One("syntax", "adguard|pihole", "read the lines as that program does: plain names are exact, and adguard has patterns",
 		func(b *Blocklist) *string { return &b.Syntax }, word.OneOf(SyntaxAdGuard, SyntaxPihole)),
-	Flag("public_only", "download only from public addresses", func(b *Blocklist) *bool { return &b.PublicOnly }),
+	Flag("public_only", "download only from public addresses",
+		func(b *Blocklist) *bool { return &b.PublicOnly }).AsProtection(),
 }
 
 func sourceOf(b *Blocklist) *string { return &b.Source }

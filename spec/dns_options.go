@@ -48,7 +48,7 @@ var DNSOptionsSettings = []Setting[DNSOptions]{
 	Flag("allow_bypass", "let Firefox's DoH and iCloud Private Relay bypass blocking",
 		func(o *DNSOptions) *bool { return &o.AllowBypass }),
 	Flag("rebind_protection", "drop private addresses in the responses of the default upstream",
-		func(o *DNSOptions) *bool { return &o.RebindProtection }),
+		func(o *DNSOptions) *bool { return &o.RebindProtection }).AsProtection(),
 	Each("rebind_allow", "DOMAIN...", "a domain whose names may have private addresses all the same",
 		func(o *DNSOptions) *[]string { return &o.RebindAllow }, parseSubtree),
 }

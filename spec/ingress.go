@@ -147,12 +147,12 @@ var IngressSettings = append([]Setting[IngressRoute]{
 	Flag("sticky", "sticky sessions: a cookie keeps each browser at "+
 		"its backend", func(r *IngressRoute) *bool { return &r.Sticky }),
 	Flag("private", "serve only trusted clients (default for local-use names, such as those under home.arpa)",
-		func(r *IngressRoute) *bool { return &r.Private }),
+		func(r *IngressRoute) *bool { return &r.Private }).AsProtection(),
 	Flag("public", "serve the internet too (default for all other names)", func(r *IngressRoute) *bool { return &r.Public }),
 	Prefixes("client", "clients that are allowed (default: all)",
-		func(r *IngressRoute) *[]netip.Prefix { return &r.Clients }),
+		func(r *IngressRoute) *[]netip.Prefix { return &r.Clients }).AsProtection(),
 	Each("user", "NAME:HASH...", "user for basic auth, as printed by htpasswd -nB NAME",
-		func(r *IngressRoute) *[]string { return &r.Users }, parseUser).WithSecret(secretHashes),
+		func(r *IngressRoute) *[]string { return &r.Users }, parseUser).WithSecret(secretHashes).AsProtection(),
 	One("max_upload", "MEGABYTES", "limit for the body of a request",
 		func(r *IngressRoute) *int { return &r.MaxUploadMB }, word.IntIn(1, 1<<20)),
 	One("timeout", "DURATION", "time that the service has to begin its response",
@@ -175,9 +175,9 @@ var IngressSettings = append([]Setting[IngressRoute]{
 		func(r *IngressRoute) *bool { return &r.BackendInsecure }),
 	One("forward_auth", "SERVICE[:PORT]/PATH", "service that authorizes each request",
 		func(r *IngressRoute) *AuthService { return &r.ForwardAuth }, parseAuthService).
-		WithSecret(secretString(HideQuery, func(r *IngressRoute) *string { return &r.ForwardAuth.Path })),
+		WithSecret(secretString(HideQuery, func(r *IngressRoute) *string { return &r.ForwardAuth.Path })).AsProtection(),
 	Each("auth_header", "NAME...", "header of forward_auth's response that the service gets",
-		func(r *IngressRoute) *[]string { return &r.AuthHeaders }, parseAuthHeader),
+		func(r *IngressRoute) *[]string { return &r.AuthHeaders }, parseAuthHeader).AsProtection(),
 	One("auth_login", "URL", "where browsers are sent if forward_auth responds 401",
 		func(r *IngressRoute) *string { return &r.AuthLogin }, parseLocation),
 	matchSetting("match_host", "regular expression that the host name must match; the route needs a name: HOST@NAME/PATH",
@@ -311,23 +311,6 @@ func (r *IngressRoute) Key() string {
 
 // Protected reports whether a route is for some clients or users only.
 func (r *IngressRoute) Protected() bool { return len(r.Clients)+len(r.Users) > 0 || r.Authenticated() }
-
-// ProtectionsLost returns the directives that keep clients out of a route, and that its replacement lacks.
-func (r *IngressRoute) ProtectionsLost(next *IngressRoute) (names []string) {
-	if r.Private && !next.Private && !next.Public {
-		names = append(names, "private")
-	}
-	if len(r.Clients) > 0 && len(next.Clients) == 0 {
-		names = append(names, "client")
-	}
-	if len(r.Users) > 0 && len(next.Users) == 0 {
-		names = append(names, "user")
-	}
-	if r.Authenticated() && !next.Authenticated() {
-		names = append(names, "forward_auth")
-	}
-	return names
-}
 
 // Authenticated reports whether a route has forward_auth.
 func (r *IngressRoute) Authenticated() bool { return r.ForwardAuth != AuthService{} }

@@ -188,7 +188,7 @@ var NetworkSettings = []Setting[Network]{
 	One("mtu", "BYTES", "largest packet (default: what the underlay leaves)", func(n *Network) *int { return &n.MTU },
 		word.IntIn(576, 65535)),
 	masqueradeSetting,
-	Flag("internal", "no traffic with the outside", func(n *Network) *bool { return &n.Internal }),
+	Flag("internal", "no traffic with the outside", func(n *Network) *bool { return &n.Internal }).AsProtection(),
 	Each("peer", "NETWORK...", "networks that it exchanges traffic with",
 		func(n *Network) *[]string { return &n.Peers }, peerName),
 	spanSetting,

@@ -35,6 +35,8 @@ type Setting[T any] struct {
 	Clause *Setting[T]
 	// Secret is the part that output hides; nil: none. WithSecret sets it.
 	Secret *Secret[T]
+	// Protects is set if the setting keeps clients out. AsProtection sets it.
+	Protects bool
 }
 
 // Directive is a line of a Nodefile with its arguments and the lines in its
@@ -63,9 +65,10 @@ func (p Pos) String() string {
 var flagName = strings.NewReplacer("nodeport", "node-port", "_", "-")
 
 // Flag returns the setting's name on the command line.
-func (s *Setting[T]) Flag() string {
-	return flagName.Replace(s.Name)
-}
+func (s *Setting[T]) Flag() string { return FlagName(s.Name) }
+
+// FlagName returns the name of a directive on the command line.
+func FlagName(directive string) string { return flagName.Replace(directive) }
 
 // Arity returns how many arguments the setting takes, by Args; no upper bound
 // if most is negative.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"reflect"
@@ -14,10 +15,11 @@ import (
 	"nodenet/config"
 	"nodenet/internal/health"
 	"nodenet/internal/redact"
+	"nodenet/spec"
 )
 
 func (c *cli) applyCmd() *cobra.Command {
-	cmd := writer(&cobra.Command{
+	cmd := guarded(writer(&cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Apply a file of networks, services, ingress routes and other objects",
 		Long: `Add or replace the objects of a file: all of them, or none if one is refused. FILE has
@@ -32,10 +34,13 @@ of 'nodectl dns', and machine blocks those of 'nodectl machine set'.
 
 A file owns the objects that it adds or changes, and --prune removes only those. The
 owner is the file's absolute path. A line 'owner NAME' sets a name instead, so that
-the file can move.`,
+the file can move.
+
+A protection that is removed from the file ends, and the output marks that. One that
+labels or a later command have added needs --drop.`,
 		Example: `  nodectl apply -f shop.conf --dry-run
   nodectl apply -f shop.conf --prune`,
-	})
+	}))
 	o := newApplyFlags(cmd)
 	var dryRun bool
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the file and list the changes without applying them")
@@ -51,6 +56,9 @@ the file can move.`,
 			send = d.Diff
 		}
 		a, err = send(ctx, o.request)
+		if dryRun && a.Refusal != "" {
+			return a, errors.New(a.Refusal)
+		}
 		c.warnAll(slices.Concat(o.warnings, a.Warnings))
 		return a, err
 	}, func(w io.Writer, a api.Applied) { appliedText(w, a, dryRun) })
@@ -59,15 +67,32 @@ the file can move.`,
 var actionDone = map[string]string{api.ActionAdd: "added", api.ActionChange: "changed", api.ActionRemove: "removed",
 	api.ActionAdopt: "adopted"}
 
+// dropMark begins the note on a change or a line that removes protections.
+const dropMark = "# drops protection: "
+
+// droppedBy returns the protections that a change ends.
+func droppedBy(a api.Applied, ch api.ObjectChange) (settings []string) {
+	for _, l := range a.Lapses {
+		if l.Kind == ch.Kind && l.Name == ch.Name {
+			settings = append(settings, spec.Lacking(l.Settings, settings)...)
+		}
+	}
+	return settings
+}
+
 // appliedText has a line for each change, and their numbers.
 func appliedText(w io.Writer, a api.Applied, dryRun bool) {
 	count := map[string]int{}
 	for _, ch := range a.Changes {
 		count[ch.Action]++
+		done := actionDone[ch.Action]
 		if dryRun {
-			row(w, "would "+ch.Action, ch.Kind, ch.Name)
+			done = "would " + ch.Action
+		}
+		if dropped := droppedBy(a, ch); len(dropped) > 0 {
+			row(w, done, ch.Kind, ch.Name, dropMark+strings.Join(dropped, ", "))
 		} else {
-			row(w, actionDone[ch.Action], ch.Kind, ch.Name)
+			row(w, done, ch.Kind, ch.Name)
 		}
 	}
 	var parts []string
@@ -105,6 +130,9 @@ difference, if a Nodefile overrides an object of the file, or after an error. Wi
 			return a, err
 		}
 		a, err = d.Diff(ctx, o.request)
+		if a.Refusal != "" {
+			a.Warnings = append(a.Warnings, "apply would refuse: "+a.Refusal)
+		}
 		c.warnAll(slices.Concat(o.warnings, a.Warnings))
 		differs = len(a.Changes) > 0 || health.Failed(a.Problems)
 		return a, err
@@ -130,23 +158,47 @@ func diffText(a api.Applied) string {
 			fmt.Fprintf(&b, "# %s %s would belong to this file\n", ch.Kind, escape(ch.Name, ""))
 			continue
 		}
-		before, after := slices.Collect(strings.Lines(ch.Before)), slices.Collect(strings.Lines(ch.After))
-		for len(before)+len(after) > 0 {
-			switch {
-			case len(before) > 0 && len(after) > 0 && before[0] == after[0]:
-				b.WriteString("  " + before[0])
-				before, after = before[1:], after[1:]
-			case len(before) > 0 && (!slices.Contains(after, before[0]) || slices.Contains(before, after[0]) &&
-				len(before) > len(after)):
-				b.WriteString("- " + before[0])
-				before = before[1:]
-			default:
-				b.WriteString("+ " + after[0])
-				after = after[1:]
-			}
-		}
+		lines := diffLines(ch)
+		markDropped(lines, droppedBy(a, ch))
+		b.WriteString(strings.Join(lines, ""))
 	}
 	return b.String()
+}
+
+// diffLines returns the lines of a block before and after a change, each with its sign.
+func diffLines(ch api.ObjectChange) (lines []string) {
+	before, after := slices.Collect(strings.Lines(ch.Before)), slices.Collect(strings.Lines(ch.After))
+	for len(before)+len(after) > 0 {
+		switch {
+		case len(before) > 0 && len(after) > 0 && before[0] == after[0]:
+			lines = append(lines, "  "+before[0])
+			before, after = before[1:], after[1:]
+		case len(before) > 0 && (!slices.Contains(after, before[0]) || slices.Contains(before, after[0]) &&
+			len(before) > len(after)):
+			lines = append(lines, "- "+before[0])
+			before = before[1:]
+		default:
+			lines = append(lines, "+ "+after[0])
+			after = after[1:]
+		}
+	}
+	return lines
+}
+
+// markDropped marks the line of each protection that a block loses. For one without a line, it marks the first.
+func markDropped(lines, settings []string) {
+	marks := map[int][]string{}
+	for _, name := range settings {
+		removes := func(line string) bool {
+			words := strings.Join(strings.Fields(line), " ") + " "
+			return strings.HasPrefix(words, "- "+name+" ") || words == "- deny "+name+" "
+		}
+		i := max(0, slices.IndexFunc(lines, removes))
+		marks[i] = append(marks[i], name)
+	}
+	for i, names := range marks {
+		lines[i] = strings.TrimSuffix(lines[i], "\n") + "  " + dropMark + strings.Join(names, ", ") + "\n"
+	}
 }
 
 const pathExportAll = api.PathExport + "?all=true"
@@ -167,7 +219,7 @@ runtimes. It contains secrets, such as the password hashes of ingress routes.`,
 			path = pathExportAll
 		}
 		e, err := api.Get[api.Export](ctx, d, path)
-		if !reflect.DeepEqual(redact.Value(e.Objects), e.Objects) {
+		if !reflect.DeepEqual(redact.ForAdmin(e.Objects), e.Objects) {
 			c.warnAll([]string{"the output has secrets, such as password hashes or header values: keep it private, " +
 				"or write {$VARIABLE} in their place"})
 		}

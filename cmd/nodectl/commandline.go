@@ -100,7 +100,7 @@ func hideLabels(text string, to redact.Audience, mask spec.Mask) string {
 // hasSecret reports whether a flag is that of a setting, and the value has a secret of it.
 func hasSecret(f *pflag.Flag, value string) bool {
 	s, ok := f.Value.(*settingFlag)
-	return ok && s.hide(value, spec.Hide) != value
+	return ok && s.setting.HideText(value, spec.Hide) != value
 }
 
 // shownArgs returns surplus arguments for a message. They may be the rest of a secret whose quotes were forgotten.

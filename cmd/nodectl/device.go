@@ -45,7 +45,7 @@ type addedDevice struct {
 }
 
 func (c *cli) deviceAddCmd() *cobra.Command {
-	cmd := writer(&cobra.Command{
+	cmd := guarded(writer(&cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a laptop or a phone, and print its WireGuard configuration",
 		Long: `Give a laptop or a phone VPN access. It resolves the cluster's names, and reaches only
@@ -59,7 +59,7 @@ To change a device's grants or labels, add it again with its --public-key.`,
 		Example: `  nodectl device add phone --network pods
   nodectl device add tablet --ingress --lan 192.168.1.0/24 --host-port 22 --exit
   (umask 077; nodectl device add laptop --network pods --label role=admin >laptop.conf)`,
-	})
+	}))
 	var o deviceFlags
 	f := cmd.Flags()
 	f.StringSliceVar(&o.request.Networks, "network", nil, "a `NETWORK` that it may reach (default without other grants: the only one)")

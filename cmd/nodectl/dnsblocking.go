@@ -29,7 +29,7 @@ download, and warns if it fails. 'nodectl dns blocklist ls' shows the result.`,
 	}
 	name := cmd.Flags().String("name", "", "the list's name (default: derived from its source)")
 	read := settingFlags(cmd.Flags(), spec.BlocklistSettings[1:], "")
-	return c.dnsChange(cmd, func(q *api.DNSChange, now *api.DNSSettings, args []string) error {
+	return c.dnsChange(guarded(cmd), func(q *api.DNSChange, now *api.DNSSettings, args []string) error {
 		if *name != "" && len(args) > 1 {
 			return usagef("--name with %d lists: add them one by one", len(args))
 		}

@@ -35,6 +35,7 @@ func (c *cli) optionSetCmd() *cobra.Command {
 		if len(given) == 0 {
 			return usagef("no option is given: write one of --%s", strings.Join(optionNames(), ", --"))
 		}
+		cmd.SetContext(api.WithDrop(cmd.Context(), given...))
 		options := optionsWithout(now, given)
 		if err := read(&options); err != nil {
 			return err
@@ -67,6 +68,7 @@ func (c *cli) optionRmCmd() *cobra.Command {
 		if slices.Contains(names, "rebind-protection") {
 			names = append(names, "rebind-allow")
 		}
+		cmd.SetContext(api.WithDrop(cmd.Context(), names...))
 		options := optionsWithout(now, names)
 		if slices.Contains(names, onlyIPv6) {
 			options.Addresses6 = nil

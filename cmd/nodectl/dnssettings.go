@@ -54,7 +54,7 @@ func (c *cli) dnsChange(cmd *cobra.Command, edit dnsEdit) *cobra.Command {
 			err = edit(&q, &now, args)
 		}
 		if err == nil {
-			a, err = d.ChangeDNS(ctx, q)
+			a, err = d.ChangeDNS(cmd.Context(), q) // edit may have named losses in it
 		}
 		if err == nil && len(q.Put.Blocklists) > 0 {
 			a.Warnings = append(a.Warnings, awaitBlocklists(ctx, d, q.Put.Blocklists)...)

@@ -35,7 +35,7 @@ run 'nodectl secret rotate' afterwards.`,
 	})
 	cmd.Flags().BoolVar(&q.Force, "force", false, "skip the consent of the other nodes (dangerous)")
 	cmd.Flags().BoolVar(&q.Evict, "evict", false, "evict the node first, even while it runs")
-	dropWithNode(cmd, &q.Drop)
+	guarded(cmd)
 	duration(cmd, &q.Quarantine, "quarantine", time.Second, 365*24*time.Hour,
 		"how long its ranges stay unused (default 10m, or its DHCP lease time if longer)")
 	return group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"},
@@ -60,12 +60,6 @@ run 'nodectl secret rotate' afterwards.`,
 			}
 			return f, err
 		}, dated(forgottenText)))
-}
-
-// dropWithNode adds --drop to a command that ends a node's membership.
-func dropWithNode(cmd *cobra.Command, names *[]string) {
-	cmd.Flags().StringSliceVar(names, "drop", nil,
-		"accept that a more open declaration replaces this protection of the node, such as policy or user (repeatable)")
 }
 
 // keptText lists the protections that have outlived a node.

@@ -21,7 +21,7 @@ import (
 
 func (c *cli) ingressCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "ingress", Short: "The reverse proxy: route HTTP requests to services by host name and path"},
-		c.ingressAddCmd(),
+		c.ingressAddCmd(), c.ingressSetCmd(),
 		remove(c, "rm ROUTE", "Remove a route that was added with a command", api.PathIngress,
 			func(args []string) (string, error) { return args[0], nil }),
 		show(c, "ls", "List the ingress routes of the cluster", api.PathIngress, ingressTable),
@@ -79,7 +79,7 @@ routes. Browsers and programs trust these routes once they trust this certificat
 }
 
 func (c *cli) ingressAddCmd() *cobra.Command {
-	cmd := writer(&cobra.Command{
+	cmd := guarded(writer(&cobra.Command{
 		Use:   "add ROUTE [SERVICE[:PORT]]",
 		Short: "Add an ingress route for the whole cluster, or replace it",
 		Long: `Add an ingress route for the whole cluster, or replace it. ROUTE is HOST, /PATH or
@@ -88,7 +88,8 @@ for all paths below it, to SERVICE. A path that ends in $ matches exactly.
 *.example.com matches every name with one more label; without HOST the route matches
 all names. The most specific name wins, then the longest path. PORT is a number or a
 name; the default is the first TCP port. A route with --redirect has no SERVICE. A
-route that is replaced keeps none of its settings: repeat those that it still needs.
+route that is replaced keeps none of its settings, and the loss of a protection such
+as --user needs --drop. 'nodectl ingress set' changes one setting.
 HOST@NAME/PATH names a route with --match-host or --match-path. Such routes come before
 the one without a name, in the order of their names.`,
 		Example: `  nodectl ingress add photos.example.com photos.apps
@@ -96,7 +97,7 @@ the one without a name, in the order of their names.`,
   nodectl ingress add www.example.com --redirect https://example.com
   nodectl ingress add photos.example.com@images cache.apps --match-path '\.(jpg|png)$'
   nodectl ingress add / fallback`,
-	})
+	}))
 	read := settingFlags(cmd.Flags(), spec.IngressSettings, "")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (out api.IngressRoute, err error) {
 		r, err := spec.ParseIngressRoute(args[0])
@@ -115,36 +116,23 @@ the one without a name, in the order of their names.`,
 		if out, err = add[api.IngressRoute](ctx, c, d, api.PathIngress, "ROUTE", r.Key(), r); err != nil {
 			return out, err
 		}
-		public := func(p netip.Prefix) bool { return !p.Addr().IsPrivate() }
-		if out.Access == api.AccessPrivate && !r.Private && slices.ContainsFunc(r.Clients, public) {
-			row(c.err, "warning: route "+r.Key()+" is private, so a --client must be trusted too: add --public to rely on --client alone")
-		}
+		c.warnOfPrivateClients(&out)
 		for _, was := range before {
-			if was.Key() != r.Key() {
-				continue
-			}
-			if was.HasSecret() && r.Certificate == "" {
+			if was.Key() == r.Key() && was.HasSecret() && r.Certificate == "" {
 				row(c.err, "warning: route "+r.Key()+" no longer has the certificate of its Secret: "+
 					"repeat the command with --certificate, unless clients trust the cluster's CA")
-			}
-			if was.Service == state.ClosedService && was.Source == spec.FromKubernetes { // its client is a placeholder
-				continue
-			}
-			if lost := lostProtections(&was.IngressRoute, &r); lost != nil {
-				fmt.Fprintf(c.err, "warning: route %s is no longer protected by %s: add replaces all settings, "+
-					"so repeat the command with those that you want to keep\n", r.Key(), strings.Join(lost, ", "))
 			}
 		}
 		return out, nil
 	}, one(ingressTable))
 }
 
-// lostProtections returns the flags that kept clients out of a route, and that its replacement lacks.
-func lostProtections(was, now *spec.IngressRoute) (flags []string) {
-	for _, name := range was.ProtectionsLost(now) {
-		flags = append(flags, "--"+strings.ReplaceAll(name, "_", "-"))
+// warnOfPrivateClients warns of a public --client on a route that is private by its name.
+func (c *cli) warnOfPrivateClients(r *api.IngressRoute) {
+	public := func(p netip.Prefix) bool { return !p.Addr().IsPrivate() }
+	if r.Access == api.AccessPrivate && !r.Private && slices.ContainsFunc(r.Clients, public) {
+		row(c.err, "warning: route "+r.Key()+" is private, so a --client must be trusted too: add --public to rely on --client alone")
 	}
-	return flags
 }
 
 func (c *cli) ingressTraceCmd() *cobra.Command {
@@ -206,15 +194,23 @@ func ingressTable(w io.Writer, list []api.IngressRoute) {
 	for i := range list {
 		r := &list[i]
 		if r.OnlyRedirects() {
-			row(w, r.Key(), r.Destination(), "redirect", r.Source, r.Access)
+			row(w, r.Key(), r.Destination(), "redirect", r.Source, accessText(r))
 			continue
 		}
 		if r.Service == state.ClosedService {
 			row(w, r.Key(), "", r.Problem, r.Source, "closed")
 			continue
 		}
-		row(w, r.Key(), r.To(), cmp.Or(r.Problem, fmt.Sprintf("%d/%d", r.Ready, r.Total)), r.Source, r.Access)
+		row(w, r.Key(), r.To(), cmp.Or(r.Problem, fmt.Sprintf("%d/%d", r.Ready, r.Total)), r.Source, accessText(r))
 	}
+}
+
+// accessText is public, private, or what restricts the route.
+func accessText(r *api.IngressRoute) string {
+	if r.Access != api.AccessRestricted {
+		return r.Access
+	}
+	return r.Access + " by " + strings.Join(r.Restrictions, ", ")
 }
 
 func (c *cli) ingressShowCmd() *cobra.Command {

@@ -9,21 +9,38 @@ import (
 	"nodenet/spec"
 )
 
-func TestIngressAddNamesLostProtections(t *testing.T) {
-	was := api.IngressRoute{IngressRoute: spec.IngressRoute{
-		Host: "a.test", Path: "/", Users: []string{"anna"}, Clients: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
-		ForwardAuth: spec.AuthService{Service: "sso.default", Path: "/"},
-	}}
-	d := newFakeDaemon(t, map[string]any{"GET " + api.PathIngress: []api.IngressRoute{was}, "POST " + api.PathIngress: was})
-	for args, want := range map[string]string{
-		"a.test web --max-upload 200":                       "protected by --client, --user, --forward-auth:",
-		"a.test web --client 192.0.2.1 --forward-auth sso/": "protected by --user:",
-		"b.test web": "",
-	} {
-		code, _, stderr := d.call(strings.Fields("ingress add " + args)...)
-		if code != 0 || (stderr == "") != (want == "") || !strings.Contains(stderr, want) {
-			t.Errorf("%s: exit status %d, diagnostics %q, want %q", args, code, stderr, want)
-		}
+func TestIngressListNamesRestrictions(t *testing.T) {
+	route := api.IngressRoute{IngressRoute: spec.IngressRoute{Host: "a.test", Path: "/", Service: "web.default"},
+		Access: api.AccessRestricted, Restrictions: []string{"client", "user"}}
+	d := newFakeDaemon(t, map[string]any{"GET " + api.PathIngress: []api.IngressRoute{route}})
+	if _, out, _ := d.call("ingress", "ls"); !strings.HasSuffix(out, " restricted by client, user\n") {
+		t.Error(out)
+	}
+}
+
+func TestDiffMarksProtections(t *testing.T) {
+	got := diffText(api.Applied{
+		Changes: []api.ObjectChange{
+			{Kind: "ingress", Name: "a.test", Before: "ingress a.test web {\n    user x\n}\n", After: "ingress a.test web\n"},
+			{Kind: "ingress", Name: "b.test/x", After: "ingress b.test/x web\n"},
+			{Kind: "policy", Name: "p.a", Before: "policy p.a {\n    deny egress\n}\n"},
+		},
+		Lapses: []api.Lapse{
+			{Kind: "ingress", Name: "a.test", Settings: []string{"user"}},
+			{Kind: "ingress", Name: "b.test/x", Settings: []string{"private", "client"}},
+			{Kind: "policy", Name: "p.a", Settings: []string{"egress"}},
+		}})
+	want := `- ingress a.test web {
+-     user x  # drops protection: user
+- }
++ ingress a.test web
++ ingress b.test/x web  # drops protection: private, client
+- policy p.a {
+-     deny egress  # drops protection: egress
+- }
+`
+	if got != want {
+		t.Error(got)
 	}
 }
 

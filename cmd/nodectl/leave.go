@@ -12,7 +12,6 @@ import (
 
 func (c *cli) leaveCmd() *cobra.Command {
 	var yes bool
-	var q api.LeaveRequest
 	cmd := &cobra.Command{
 		Use:   "leave",
 		Short: "Leave the cluster permanently",
@@ -24,13 +23,12 @@ The node deletes its copies of the cluster secret. A file that the Nodefile name
 "secret FILE" stays: delete it yourself.`,
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "really leave")
-	dropWithNode(cmd, &q.Drop)
-	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (none api.Departure, err error) {
+	return verb(c, guarded(cmd), func(ctx context.Context, d *api.Client, _ []string) (none api.Departure, err error) {
 		if !yes {
 			return none, usagef("leave removes this node's addresses and services from the cluster permanently: " +
 				"add --yes to confirm")
 		}
-		return api.Post[api.Departure](ctx, d, api.PathLeave, q)
+		return api.Post[api.Departure](ctx, d, api.PathLeave, api.Empty{})
 	}, func(w io.Writer, left api.Departure) {
 		fmt.Fprintln(w, "left the cluster and stopped the daemon; 'nodectl cleanup' removes its links and rules")
 		keptText(w, left.Kept)

@@ -23,7 +23,7 @@ func (c *cli) networkCmd() *cobra.Command {
 }
 
 func (c *cli) networkAddCmd() *cobra.Command {
-	cmd := writer(&cobra.Command{
+	cmd := guarded(writer(&cobra.Command{
 		Use:   "add NAME [RANGE [RANGE6]]",
 		Short: "Add a network on all nodes",
 		Long: `Add a network on all nodes, also on those that join later. Without RANGE it gets a
@@ -34,7 +34,7 @@ the new flags and --replace.`,
 		Example: `  nodectl network add apps --masquerade
   nodectl network add db 10.60.0.0/16 --internal
   nodectl network add vms --dhcp --dhcp-lease 12h`,
-	})
+	}))
 	read := settingFlags(cmd.Flags(), spec.NetworkSettings, "")
 	replace := cmd.Flags().Bool("replace", false, "give an existing network these settings; it keeps its leases")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (n spec.Network, err error) {
@@ -95,7 +95,7 @@ func (c *cli) replaceNetwork(ctx context.Context, d *api.Client, n spec.Network)
 	if _, found, err := find(); !found {
 		return n, false, err
 	}
-	a, err := d.Apply(ctx, api.ApplyRequest{Objects: spec.Objects{Networks: []spec.Network{n}}})
+	a, err := d.Apply(ctx, api.ApplyRequest{KeepProtections: true, Objects: spec.Objects{Networks: []spec.Network{n}}})
 	if err != nil {
 		return n, true, err
 	}

@@ -32,13 +32,13 @@ func (c *cli) policyCmd() *cobra.Command {
 
 func (c *cli) policyAddCmd() *cobra.Command {
 	var file string
-	cmd := writer(&cobra.Command{
+	cmd := guarded(writer(&cobra.Command{
 		Use:   "add -f FILE",
 		Short: "Add policies for the whole cluster, or replace them",
 		Long: `Add policies for the whole cluster, or replace them. FILE contains policy blocks as in
 a Nodefile; - is the standard input.`,
 		Example: "  nodectl policy add -f policies",
-	})
+	}))
 	cmd.Flags().StringVarP(&file, "file", "f", "", "`FILE` with policy blocks, or -")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (made []api.Policy, err error) {
 		policies, err := c.readPolicies(file)

@@ -19,7 +19,7 @@ import (
 
 func (c *cli) serviceCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "service", Aliases: []string{"svc"}, Short: "Services: one address, many backends"},
-		c.serviceAddCmd(),
+		c.serviceAddCmd(), c.serviceSetCmd(),
 		remove(c, "rm SERVICE", "Remove a service that was added with a command", api.PathServices,
 			func(args []string) (string, error) { return fullName(args[0]), nil }),
 		show(c, "ls", "List the services", api.PathServices, serviceTable),
@@ -33,12 +33,13 @@ func (c *cli) serviceCmd() *cobra.Command {
 }
 
 func (c *cli) serviceAddCmd() *cobra.Command {
-	cmd := writer(&cobra.Command{
+	cmd := guarded(writer(&cobra.Command{
 		Use:   "add NAME[.NAMESPACE]",
 		Short: "Add a service for the whole cluster, or replace it",
 		Long: `Add a service for the whole cluster, or replace it. The flags are the directives of
 a service block in a Nodefile. NAME=PORT is a port with a name, ADDR=N a backend
-with a weight.`,
+with a weight. A service that is replaced keeps none of its settings, and the loss of
+a protection such as --source needs --drop. 'nodectl service set' changes one setting.`,
 		Example: `  nodectl service add web.apps --port 80:8080 --select app=web
   nodectl service add db --port mysql=3306 --backend 10.244.1.2 --vip 10.103.132.104 --check tcp
   nodectl service add www.apps --port 80 --select app=web --node-port 30080
@@ -46,7 +47,7 @@ with a weight.`,
   nodectl service add rtp --port 6000-6010/udp --select app=rtp --balance maglev --address 192.0.2.200 --announce
   nodectl service add six --port 80 --select app=web --families ipv6
   nodectl service add mail --external mail.example.com`,
-	})
+	}))
 	read := settingFlags(cmd.Flags(), spec.ServiceSettings, "")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (api.Service, error) {
 		var s spec.Service

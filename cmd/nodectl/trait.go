@@ -8,6 +8,7 @@ type trait string
 const (
 	takesNode    trait = "takes-node"
 	takesWait    trait = "takes-wait"
+	takesDrop    trait = "takes-drop"
 	refusesHost  trait = "refuses-host"
 	showsSecrets trait = "shows-secrets"
 )
@@ -17,6 +18,8 @@ var (
 	reader = takesNode.add
 	// writer lets a command take --wait. Others, such as `encryption on`, wait for all nodes anyway.
 	writer = takesWait.add
+	// guarded lets a command take --drop. Its route must be control.Dropping.
+	guarded = takesDrop.add
 	// localOnly marks a command or a group that uses the files, processes or network namespaces of its machine.
 	localOnly = refusesHost.add
 	// revealing marks a command whose text has the secrets that the daemon gives to the user, as -o json has.

@@ -158,6 +158,9 @@ func (c *cli) finish(cmd *cobra.Command) {
 	if takesWait.of(cmd) {
 		c.addWait(cmd)
 	}
+	if takesDrop.of(cmd) {
+		addDrop(cmd)
+	}
 	c.complete(cmd, words)
 }
 

@@ -13,7 +13,8 @@ func TestWritersTakeWait(t *testing.T) {
 		"policy rm", "name add", "name rm", "reserve add", "reserve rm", "device add", "device rm", "publish add",
 		"publish ipv6 on", "publish ipv6 off",
 		"publish rm", "trust add", "trust deny", "trust rm", "trust open", "trust close", "token revoke", "lease end",
-		"lease import", "node drain", "node forget", "node readmit", "attach", "detach"}
+		"lease import", "node drain", "node forget", "node readmit", "ingress set", "service set",
+		"attach", "detach"}
 	root := newRoot(&cli{})
 	for _, name := range writers {
 		if cmd, _, err := root.Find(strings.Fields(name)); err != nil || cmd.Flags().Lookup("wait") == nil {

@@ -27,7 +27,9 @@ type section struct {
 func (n *Node) sections() []section {
 	const forwarded, readOnly = control.Forwarded, control.ReadOnly
 	get, post, del := control.Method("GET"), control.Method("POST"), control.Method("DELETE")
-	guard := control.Guard // these list all elements of the kernel, or ask all other nodes
+	guard := control.Guard          // these list all elements of the kernel, or ask all other nodes
+	const drop = "?[drop]=SETTINGS" // the protections that a change may remove
+	dropping := control.Dropping
 	leased := &leases.Leases{Env: n.Env}
 	importer := &leases.Importer{Env: n.Env, MayAllocate: n.space.MayAllocate, DNS: leases.DNSKinds{
 		Names: n.names.Kind(), Upstreams: dnssettings.Upstreams(), Groups: dnssettings.Groups(),
@@ -62,18 +64,18 @@ func (n *Node) sections() []section {
 			get(api.PathDrain+"?[node]=NODE", "Show the progress of a drain, by default of this node",
 				guard("ask other nodes", control.Query(n.drains.Show)), forwarded),
 			post(api.PathDrain, "Drain a node, or end its drain", control.Post(n.drains.Set)),
-			post(api.PathForget, "Remove a node that is gone", control.Post(n.space.Forget)),
+			post(api.PathForget+drop, "Remove a node that is gone", dropping(control.Post(n.space.Forget))),
 			get(api.PathEvicted, "List the evicted nodes", control.Get(n.space.ListEvicted), forwarded),
 			del(api.PathEvicted+"?key=NODE", "Readmit an evicted node", control.Delete(n.space.Readmit)),
-			post(api.PathLeave, "Leave the cluster, and stop the daemon", n.serveLeave()),
+			post(api.PathLeave+drop, "Leave the cluster, and stop the daemon", dropping(n.serveLeave())),
 			post(api.PathConfirm, "Confirm a change of uplink interfaces", control.Post(n.confirm)),
 			post(api.PathAcknowledge, "Acknowledge damaged files in the state directory", control.Post(n.acknowledge)),
 		}},
 		{"Apply, export and snapshots", []control.Route{
-			post(api.PathApply, "Apply a set of objects in one transaction",
-				control.Post(n.applier.Apply), control.WithFile, control.OwnWarning),
-			post(api.PathDiff, "List the changes that apply would make",
-				control.Post(n.applier.Diff), readOnly, control.WithFile),
+			post(api.PathApply+drop, "Apply a set of objects in one transaction",
+				dropping(control.Post(n.applier.Apply)), control.WithFile, control.OwnWarning),
+			post(api.PathDiff+drop, "List the changes that apply would make",
+				dropping(control.Post(n.applier.Diff)), readOnly, control.WithFile),
 			get(api.PathExport+"?[all]=ALL_OBJECTS", "Export the objects that commands and apply created",
 				guard("export, which shows secrets", control.Query(n.applier.Export))),
 			post(api.PathSnapshot, "Take a snapshot", control.Post(n.snapshot)),
@@ -160,7 +162,7 @@ func (n *Node) sections() []section {
 				control.Post(n.attachments.Check), readOnly, control.OfWorkloads),
 			post(api.PathAdopt, "Attach running containers", control.Post(n.adopt)),
 			get(api.PathDevices, "List the devices", guard("ask other nodes", control.Get(n.devices.List)), forwarded),
-			post(api.PathDevices, "Add a device", control.Post(n.devices.Add)),
+			post(api.PathDevices+drop, "Add a device", dropping(control.Post(n.devices.Add))),
 			del(api.PathDevices+"?key=NAME", "Remove a device", control.Delete(n.devices.Remove)),
 		}},
 		{"Services and policies", []control.Route{
@@ -169,7 +171,8 @@ func (n *Node) sections() []section {
 				control.Query(func(ctx context.Context, q url.Values) (*api.Service, error) {
 					return n.services.Show(ctx, q.Get("name"), q.Get("count") != "false" && control.MayAsk(ctx))
 				}), forwarded),
-			post(api.PathServices, "Add a service", control.Post(n.services.Add)),
+			post(api.PathServices+drop, "Add a service", dropping(control.Post(n.services.Add))),
+			post(api.PathServiceSet, "Change some settings of a service", control.Post(n.services.Set)),
 			del(api.PathServices+"?key=NAME.NAMESPACE", "Remove a service", control.Delete(n.services.Remove)),
 			post(api.PathBackends, "Add or remove a backend", control.Post(n.services.ChangeBackend)),
 			post(api.PathAdmin, "Weight or drain a backend", control.Post(n.services.Administer)),
@@ -186,7 +189,7 @@ func (n *Node) sections() []section {
 				control.Post(n.ports.SetIPv6)),
 			post(api.PathHandover, "Take over ports from another program", control.Post(n.ports.Handover)),
 			get(api.PathPolicies, "List the policies", control.Get(n.policies.List), forwarded),
-			post(api.PathPolicies, "Add a policy", control.Post(n.policies.Add)),
+			post(api.PathPolicies+drop, "Add a policy", dropping(control.Post(n.policies.Add))),
 			del(api.PathPolicies+"?key=NAME.NAMESPACE", "Remove a policy", control.Delete(n.policies.Remove)),
 			get(api.PathPolicyTest+"?from=END&to=END&port=PORT&protocol=PROTOCOL",
 				"Test whether policies allow a connection",
@@ -204,7 +207,8 @@ func (n *Node) sections() []section {
 				control.Get(func(context.Context) ([]api.IngressRoute, error) {
 					return n.webRoutes.List(), nil
 				}), forwarded),
-			post(api.PathIngress, "Add or replace an ingress route", control.Post(n.webRoutes.Add)),
+			post(api.PathIngress+drop, "Add or replace an ingress route", dropping(control.Post(n.webRoutes.Add))),
+			post(api.PathIngressSet, "Change some settings of an ingress route", control.Post(n.webRoutes.Set)),
 			del(api.PathIngress+"?key=ROUTE", "Remove an ingress route", control.Delete(n.webRoutes.Remove)),
 			get(api.PathWebTrace+"?url=URL", "Trace a request through the ingress", control.Query(n.webTrace), forwarded),
 			get(api.PathProxies+"?[service]=SERVICE", "List the addresses from which the ingress connects to backends",
@@ -222,7 +226,7 @@ func (n *Node) sections() []section {
 			del(api.PathNames+"?key=RECORD", "Remove static DNS records", control.Delete(n.names.Remove)),
 			get(api.PathDNSSettings, "Show the cluster's upstreams, blocklists, rules, groups and pauses",
 				control.Get(n.dnsSettings.Show), forwarded),
-			post(api.PathDNSSettings, "Add, replace or remove DNS settings", control.Post(n.dnsSettings.Set)),
+			post(api.PathDNSSettings+drop, "Add, replace or remove DNS settings", dropping(control.Post(n.dnsSettings.Set))),
 			post(api.PathDNSPause, "Pause blocking", control.Post(n.dnsSettings.Pause)),
 			post(api.PathDNSResume, "Resume blocking", control.Do(n.dnsSettings.Resume)),
 			get(api.PathBlocklistStatus, "Show this node's copies of the blocklists",
@@ -304,7 +308,7 @@ func (n *Node) endpoints(context.Context) ([]api.Endpoint, error) {
 // serveLeave lets Run return once the caller has its answer.
 func (n *Node) serveLeave() http.HandlerFunc {
 	var once sync.Once
-	leave := control.Post(n.space.Leave)
+	leave := control.Post(func(ctx context.Context, _ api.Empty) (api.Departure, error) { return n.space.Leave(ctx) })
 	return func(w http.ResponseWriter, r *http.Request) {
 		leave(w, r)
 		if statedir.Left(n.dir) != nil {

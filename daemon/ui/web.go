@@ -2,6 +2,7 @@ package ui
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"nodenet/api"
@@ -41,6 +42,9 @@ func routeRow(r *api.IngressRoute, problems []api.Problem, hour *history) row {
 	}
 	if len(r.Clients) > 0 {
 		limits = append(limits, addresses(r.Clients...).Text)
+	}
+	if slices.Contains(r.Restrictions, "source") {
+		limits = append(limits, "the sources of its service")
 	}
 	if len(r.Users) > 0 {
 		limits = append(limits, word.Count(len(r.Users), "user"))

@@ -115,7 +115,7 @@ func (c *Routes) KeptStatus() (st health.Report) {
 	for _, key := range *kept {
 		st.Add(routeKept, key, "route "+key+" outlasts its container, because a wider route would serve its requests "+
 			"without its protection", "start the container; to drop the protection, declare the route without it, "+
-			"by a label or `nodectl apply`")
+			"by a label or `nodectl apply --drop SETTING`")
 	}
 	return st
 }

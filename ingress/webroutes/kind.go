@@ -3,7 +3,6 @@ package webroutes
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"nodenet/api"
 	"nodenet/config"
@@ -28,14 +27,11 @@ func (c *Routes) Kind() controller.Kind[spec.IngressRoute] {
 	}
 }
 
-// warnings names the routes that a write leaves without a service or a protection.
+// warnings names the routes that a write leaves without a service.
 func warnings(before, v *state.View, list []spec.IngressRoute) (all []string) {
-	written, was := map[string]bool{}, map[string]*spec.IngressRoute{}
+	written := map[string]bool{}
 	for i := range list {
 		written[list[i].Key()] = true
-	}
-	for _, r := range before.Ingress {
-		was[r.Key()] = r
 	}
 	pruned := func(name string) bool {
 		return before.Service(spec.KeyOf(name)) != nil && v.Service(spec.KeyOf(name)) == nil
@@ -47,11 +43,6 @@ func warnings(before, v *state.View, list []spec.IngressRoute) (all []string) {
 		}
 		if problem := apiRoute(v, r).Problem; problem != "" {
 			all = append(all, fmt.Sprintf("ingress %s: %s", key, problem))
-		}
-		if old := was[key]; old != nil {
-			if lost := old.ProtectionsLost(r); len(lost) > 0 {
-				all = append(all, fmt.Sprintf("ingress %s: no longer protected by %s", key, strings.Join(lost, ", ")))
-			}
 		}
 	}
 	return all

@@ -9,6 +9,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/ingress"
+	"nodenet/internal/access"
 	"nodenet/internal/controller"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
@@ -51,10 +52,29 @@ func (c *Routes) List() []api.IngressRoute {
 	return out
 }
 
+// restrictions returns the directives that limit the clients of a route, besides private.
+func restrictions(v *state.View, r *spec.IngressRoute) (names []string) {
+	if access.Limits(r.Clients) {
+		names = append(names, "client")
+	}
+	if access.Limits(ingress.Sources(v, r)) {
+		names = append(names, "source")
+	}
+	if len(r.Users) > 0 {
+		names = append(names, "user")
+	}
+	if r.Authenticated() {
+		names = append(names, "forward_auth")
+	}
+	return names
+}
+
 func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
-	out := api.IngressRoute{IngressRoute: *r, Access: api.AccessPublic}
+	out := api.IngressRoute{IngressRoute: *r, Access: api.AccessPublic, Restrictions: restrictions(v, r)}
 	if v.Trust.Private(r) {
 		out.Access = api.AccessPrivate
+	} else if len(out.Restrictions) > 0 {
+		out.Access = api.AccessRestricted
 	}
 	if r.OnlyRedirects() {
 		return out
@@ -102,13 +122,18 @@ func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRout
 		}
 		return ops, err
 	})
-	if err == nil {
-		err = c.Added(ctx, &r)
-	}
 	if err != nil {
 		return nil, err
 	}
-	out := apiRoute(c.Store.Snapshot().View(), &r)
+	return c.stored(ctx, &r)
+}
+
+// stored follows the write of a command, and returns its response.
+func (c *Routes) stored(ctx context.Context, r *spec.IngressRoute) (*api.IngressRoute, error) {
+	if err := c.Added(ctx, r); err != nil {
+		return nil, err
+	}
+	out := apiRoute(c.Store.Snapshot().View(), r)
 	return &out, nil
 }
 
@@ -155,19 +180,28 @@ func (c *Routes) Remove(ctx context.Context, route string) error {
 
 // RemoveOps returns the changes of Remove.
 func (c *Routes) RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error) {
+	id, err := recordOf(sn, route, "remove")
+	if err != nil {
+		return nil, err
+	}
+	return []state.Op{state.Del(id.Class, id.Kind, id.Key)}, nil
+}
+
+// recordOf returns the record of a route of a command or a file. do is the verb for the error.
+func recordOf(sn *state.Snapshot, route, do string) (id state.ID, _ error) {
 	r, err := spec.ParseIngressRoute(route)
 	if err != nil {
-		return nil, api.Invalid("%v", err)
+		return id, api.Invalid("%v", err)
 	}
-	key := r.Key()
-	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: key}) {
-		if err := declared(sn, key, "remove", spec.FromNodefile, spec.FromLabel, spec.FromKubernetes); err != nil {
-			return nil, err
-		}
-		if r.Host != "" && r.Host == sn.View().WebUIHost() {
-			return nil, api.Invalid("ingress %s is the web UI: run `nodectl ui disable`", key)
-		}
-		return nil, api.Errorf(api.CodeNotFound, "no ingress route %s: `nodectl ingress ls` lists them", key)
+	id = state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: r.Key()}
+	if sn.Has(id) {
+		return id, nil
 	}
-	return []state.Op{state.Del(state.Cluster, state.KindIngress, key)}, nil
+	if err := declared(sn, id.Key, do, spec.FromNodefile, spec.FromLabel, spec.FromKubernetes); err != nil {
+		return id, err
+	}
+	if r.Host != "" && r.Host == sn.View().WebUIHost() {
+		return id, api.Invalid("ingress %s is the web UI: use `nodectl ui enable` or `nodectl ui disable`", id.Key)
+	}
+	return id, api.Errorf(api.CodeNotFound, "no ingress route %s: `nodectl ingress ls` lists them", id.Key)
 }

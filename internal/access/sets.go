@@ -2,6 +2,7 @@ package access
 
 import (
 	"net/netip"
+	"slices"
 
 	"go4.org/netipx"
 )
@@ -60,4 +61,10 @@ func (p *painter) sets() (kinds [numClients]*netipx.IPSet) {
 		kinds[kind] = finish(&p[kind])
 	}
 	return kinds
+}
+
+// Limits reports whether an allowlist keeps any client out. An empty one does not.
+func Limits(allowed []netip.Prefix) bool {
+	lacks := func(p netip.Prefix) bool { return !slices.Contains(allowed, p) }
+	return len(allowed) > 0 && slices.ContainsFunc(everyone, lacks)
 }

@@ -224,7 +224,7 @@ func Fail(w http.ResponseWriter, err error) {
 	switch e.Code {
 	case api.CodeNotFound:
 		status = http.StatusNotFound
-	case api.CodeExists, api.CodeReadOnly, api.CodeDiffers:
+	case api.CodeExists, api.CodeReadOnly, api.CodeDiffers, api.CodeProtected:
 		status = http.StatusConflict
 	case api.CodeInvalid:
 		status = http.StatusBadRequest

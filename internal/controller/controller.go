@@ -73,8 +73,19 @@ type Writer interface {
 }
 
 // Change carries out a command: it waits until the node is ready, writes, and
-// returns once what was written can be used on this node. Its ops have state.Op.Intent.
+// returns once what was written can be used on this node. Its ops have state.Op.Intent, and pass Guard.
 func (e *Env) Change(ctx context.Context, w Writer, ops func(*state.Snapshot) ([]state.Op, error)) error {
+	return e.ChangeJudged(ctx, w, func(sn *state.Snapshot) ([]state.Op, error) {
+		list, err := ops(sn)
+		if err != nil {
+			return nil, err
+		}
+		return list, e.Guard(ctx, sn, list)
+	})
+}
+
+// ChangeJudged is Change for ops whose function calls Refusal itself.
+func (e *Env) ChangeJudged(ctx context.Context, w Writer, ops func(*state.Snapshot) ([]state.Op, error)) error {
 	if err := e.WaitDeclared(ctx); err != nil {
 		return err
 	}

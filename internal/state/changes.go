@@ -3,6 +3,7 @@ package state
 import (
 	"reflect"
 	"slices"
+	"strings"
 
 	"nodenet/spec"
 )
@@ -115,7 +116,7 @@ func (v *View) Since(old *View) *Changes {
 		}
 	}
 	if policies {
-		c.Policies = comparePolicies(old, v)
+		c.Policies = PolicyChanges(old, v)
 	}
 	slices.SortFunc(c.Endpoints, func(a, b Change[EndpointView]) int { return byOwner(a.either(), b.either()) })
 	slices.SortFunc(c.Services, func(a, b Change[ServiceView]) int { return byServiceKey(a.either(), b.either()) })
@@ -182,7 +183,7 @@ func (v *View) compare(old *View) *Changes {
 		Endpoints: compareTrees(old.byOwner, v.byOwner, byOwner,
 			func(a, b *EndpointView) bool { return reflect.DeepEqual(a, b) }),
 		Services: compareTrees(old.services, v.services, byServiceKey, (*ServiceView).shows),
-		Policies: comparePolicies(old, v),
+		Policies: PolicyChanges(old, v),
 	}
 }
 
@@ -194,7 +195,14 @@ func (v *View) nodesByID() (out []*NodeView) {
 	return out
 }
 
-func comparePolicies(old, now *View) []Change[spec.Policy] {
+// RouteChanges lists the ingress routes that differ in any two views.
+func RouteChanges(old, now *View) []Change[spec.IngressRoute] {
+	byKey := func(a, b *spec.IngressRoute) int { return strings.Compare(a.Key(), b.Key()) }
+	return compareSorted(old.Ingress, now.Ingress, byKey, func(a, b *spec.IngressRoute) bool { return sameValue(a, b) })
+}
+
+// PolicyChanges lists the policies that differ in any two views.
+func PolicyChanges(old, now *View) []Change[spec.Policy] {
 	return compareSorted(old.Policies, now.Policies, byPolicyKey, func(a, b *spec.Policy) bool { return sameValue(a, b) })
 }
 

@@ -51,6 +51,8 @@ func (d *derivation) declared(kind Kind, key string) []*Record {
 		return cmp.Or(compareBool(a.ID.Class == Mirrored, b.ID.Class == Mirrored), labelRank(a)-labelRank(b),
 			compareDeclared(a, b))
 	})
+	protectedFirst(list, byOperator)
+	protectedFirst(list, byLabels)
 	return list
 }
 

@@ -48,7 +48,9 @@ func closedForm(r *Record) value {
 	case *spec.Service: // it keeps its name, and has no backends
 		return &spec.Service{Namespace: v.Namespace, Name: v.Name, Source: v.Source, Headless: true}
 	case *spec.IngressRoute:
-		return ClosedRoute(v)
+		closed := ClosedRoute(v)
+		closed.StringPrefix = v.StringPrefix
+		return closed
 	}
 	return nil
 }
@@ -56,10 +58,17 @@ func closedForm(r *Record) value {
 // ClosedService is the service of a ClosedRoute. It does not exist.
 const ClosedService = "held-back.default"
 
+// nobody is the only client of a ClosedRoute.
+var nobody = netip.PrefixFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), 32)
+
+// IsClosedRoute reports whether a route is from ClosedRoute.
+func IsClosedRoute(r *spec.IngressRoute) bool {
+	return r.Service == ClosedService && len(r.Clients) == 1 && r.Clients[0] == nobody
+}
+
 // ClosedRoute returns a route with the key of r that every version refuses to all clients. Without it, a more general
 // route would get the requests.
 func ClosedRoute(r *spec.IngressRoute) *spec.IngressRoute {
-	nobody := netip.PrefixFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), 32)
 	closed := r.Bare()
 	closed.Source = r.Source
 	closed.Service = ClosedService

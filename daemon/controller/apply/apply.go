@@ -23,7 +23,8 @@ import (
 type Options struct {
 	controller.Env
 	Space controller.Writer // for what allocates VIPs and node ports
-	// Compare reports whether all members are known to have the objects of this node, and warns if few respond.
+	// Compare reports whether all members are known to have the objects of this node, and warns if no majority
+	// responds.
 	Compare func(context.Context) (current bool, warning string)
 	// Kinds are planned in this order, so each may refer to those before it.
 	Kinds []Kind
@@ -47,7 +48,11 @@ func (a *Applier) Diff(ctx context.Context, q api.ApplyRequest) (*api.Applied, e
 	if err != nil {
 		return nil, err
 	}
-	return p.answer(), nil
+	out := p.answer()
+	if err := p.refusal(ctx); err != nil {
+		out.Refusal = err.Error()
+	}
+	return out, nil
 }
 
 // rehearse plans a request on the newest tables, while other writes go on.
@@ -75,17 +80,21 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
 	current, warning := a.Compare(ctx) // first, so that the plan has all that the members have confirmed
+	reach := reachOf(current, warning)
 	p, err := a.rehearse(ctx, q)
+	if err == nil {
+		err = p.refusal(ctx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
-	if current && len(p.draft.Ops()) == 0 {
-		return p.answer(), nil
+	if reach != majority && len(p.draft.Ops()) == 0 {
+		return p.answerWith(warning), nil
 	}
 	made, err := a.makeNetworks(ctx, p)
 	if err == nil {
 		// Once begun, the write is awaited: only then is it known whether the networks have to go again.
-		err = a.Change(context.WithoutCancel(ctx), a.Space, func(sn *state.Snapshot) ([]state.Op, error) {
+		err = a.ChangeJudged(context.WithoutCancel(ctx), a.Space, func(sn *state.Snapshot) ([]state.Op, error) {
 			p = &plan{Applier: a, q: q, draft: a.Store.Draft(sn), made: made}
 			if err := errors.Join(ctx.Err(), p.run()); err != nil {
 				return nil, err
@@ -93,7 +102,7 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 			if fresh := p.newNetworks(); len(fresh) > 0 && !a.Networks.Founds(sn) {
 				return nil, api.Errorf(api.CodeNotReady, "network %s was removed a moment ago: try again", fresh[0].Name)
 			}
-			return p.ops(current), nil
+			return p.ops(reach), p.refusal(ctx)
 		})
 	}
 	if err != nil {
@@ -102,11 +111,7 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 	for _, k := range a.Kinds {
 		p.warnings = append(p.warnings, k.finish(ctx, p)...)
 	}
-	out := p.answer()
-	if warning != "" {
-		out.Warnings = append(out.Warnings, warning,
-			"unchanged objects were written again too, and override earlier changes on those nodes")
-	}
+	out := p.answerWith(warning)
 	a.Log.Info("file applied", "owner", q.Owner, "changes", len(out.Changes))
 	return out, nil
 }

@@ -39,7 +39,9 @@ type cluster struct {
 	names    *names.Names
 	ports    *publish.Ports
 	devices  *device.Devices
-	cutOff   bool
+	routes   *webroutes.Routes
+	cutOff   bool   // some members may differ
+	minority string // the warning of a node that reaches few
 }
 
 func open(t *testing.T, features ...state.Feature) *cluster {
@@ -51,10 +53,11 @@ func open(t *testing.T, features ...state.Feature) *cluster {
 	c.ports, c.devices = ports, device.New(device.Options{Env: env.Env, Ranges: c.networks,
 		AwaitEndpoints: func(context.Context) {},
 		Resolver:       func(string) api.DNSConfig { return api.DNSConfig{} }})
+	c.routes = webroutes.New(env.Env)
 	c.Applier = apply.New(apply.Options{Env: env.Env, Space: env.Store, Networks: c.networks,
-		Compare: func(context.Context) (bool, string) { return !c.cutOff, "" },
+		Compare: func(context.Context) (bool, string) { return !c.cutOff, c.minority },
 		Kinds: []apply.Kind{apply.Of(c.networks.Kind()), apply.Of(c.leases.Kind()), apply.Of(c.services.Kind()),
-			apply.Of(webroutes.New(env.Env).Kind()), apply.Of(c.policies.Kind()), apply.Of(c.names.Kind()),
+			apply.Of(c.routes.Kind()), apply.Of(c.policies.Kind()), apply.Of(c.names.Kind()),
 			apply.Of(service.WeightKind()), apply.Of(ports.Kind()), apply.Of(c.devices.Kind()),
 			apply.Of(dnssettings.Upstreams()), apply.Of(dnssettings.Groups()), apply.Of(dnssettings.Blocklists()),
 			apply.Of(dnssettings.Rules()), apply.Of(dnssettings.QueryLogs()), apply.Of(dnssettings.Options()),

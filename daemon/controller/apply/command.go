@@ -27,7 +27,7 @@ func (a *Applier) Command(ctx context.Context, put spec.Objects, remove []string
 				return nil, err
 			}
 		}
-		return p.ops(false), nil
+		return p.ops(majority), nil
 	})
 	if err != nil {
 		return nil, err

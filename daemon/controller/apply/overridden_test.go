@@ -85,8 +85,8 @@ func TestLabelsBlockNoFile(t *testing.T) {
 	s, r := o.Services[0], o.Ingress[0]
 	s.Source, r.Source = spec.FromLabel, spec.FromLabel
 	c.Put(state.Put(state.Owner, state.KindService, s.Key(), s), state.Put(state.Owner, state.KindIngress, r.Key(), r))
-	c.warns(c.apply("f", "", svc("wiki")+"ingress a.example wiki\n", "add service wiki.default", "add ingress a.example"),
-		"no longer protected by client")
+	c.apply("f", "", svc("wiki")+"ingress a.example wiki {\nclient 192.0.2.0/25\n}\n",
+		"add service wiki.default", "add ingress a.example")
 	c.apply("f", "", svc("wiki", "select a=b")+"ingress a.example wiki:80\n",
 		"change service wiki.default", "change ingress a.example")
 	if v := c.View(); v.Ingress[0].Port != 80 || v.Service(s.Key()).Selector["a"] != "b" {

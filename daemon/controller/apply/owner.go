@@ -157,6 +157,10 @@ func (p *plan) warn(text string, objects []string) {
 // answer describes a plan that has run.
 func (p *plan) answer() *api.Applied {
 	out := &api.Applied{Changes: append([]api.ObjectChange{}, p.changes...), Unchanged: p.unchanged, Warnings: p.warnings}
+	for _, l := range p.lapses {
+		out.Lapses = append(out.Lapses, l.Lapse)
+		out.Warnings = append(out.Warnings, l.Text)
+	}
 	for _, k := range p.Kinds {
 		out.Warnings = append(out.Warnings, k.warnings(p)...)
 	}
@@ -166,6 +170,20 @@ func (p *plan) answer() *api.Applied {
 			out.Problems = append(out.Problems, problem)
 			out.Warnings = append(out.Warnings, problem.Text+": "+problem.Fix)
 		}
+	}
+	return out
+}
+
+// answerWith is answer with the warning of Options.Compare, which may be empty.
+func (p *plan) answerWith(warning string) *api.Applied {
+	out := p.answer()
+	if warning == "" {
+		return out
+	}
+	out.Warnings = append(out.Warnings, warning)
+	if p.unchanged > 0 {
+		out.Warnings = append(out.Warnings, "without a majority, unchanged objects are not written again: "+
+			"changes to them on the other nodes stay in force")
 	}
 	return out
 }

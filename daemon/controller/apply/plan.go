@@ -5,6 +5,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/access"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -28,6 +29,7 @@ type plan struct {
 	pruned        map[ref]bool
 	written       spec.Objects // those of the request that differ from the stored ones
 	changes       []api.ObjectChange
+	lapses        []access.Lapse
 	unchanged     int
 	warnings      []string
 }
@@ -60,6 +62,9 @@ func (p *plan) run() error {
 	if err := p.checkPruned(); err != nil {
 		return err
 	}
+	if len(p.draft.Ops()) > 0 {
+		p.lapses = access.Lapses(sn.View(), p.draft.Snapshot().View(), sn.View().Services())
+	}
 	return p.compare()
 }
 
@@ -76,21 +81,44 @@ func withReservationsApart(o spec.Objects) spec.Objects {
 	return o
 }
 
-// ops returns the write of a plan that has run. Unless all members are current, it covers the unchanged objects too:
-// another node may have changed or removed them.
-func (p *plan) ops(current bool) []state.Op {
+// reach is what a node knows about the objects of the other members.
+type reach uint8
+
+const (
+	minority reach = iota // most do not respond, and may have newer objects than the file
+	majority              // some do not respond, or differ
+	current               // all have the same
+)
+
+// reachOf reads the result of Options.Compare.
+func reachOf(allCurrent bool, warning string) reach {
+	switch {
+	case warning != "":
+		return minority
+	case allCurrent:
+		return current
+	}
+	return majority
+}
+
+// ops returns the write of a plan that has run. With a majority it covers the unchanged objects too, because another
+// node may have changed or removed them. A minority leaves them alone: it would undo what the majority has decided.
+func (p *plan) ops(known reach) []state.Op {
 	ops := slices.Clone(p.draft.Ops())
 	for _, c := range p.changes {
-		ops = append(ops, state.Whole(ref{c.Kind, c.Name}.object()))
+		if c.Action != api.ActionAdopt || known != minority {
+			ops = append(ops, state.Whole(ref{c.Kind, c.Name}.object()))
+		}
 	}
 	if len(p.changes) > 0 {
 		ops = append(ops, p.draft.Snapshot().PinOps()...)
 	}
-	if !current {
+	if known == majority {
 		for r := range p.wanted {
 			ops = append(ops, state.Whole(r.object()))
 		}
-	} else {
+	}
+	if known == current {
 		ops = append(ops, p.abandoned()...)
 	}
 	return ops

@@ -28,10 +28,11 @@ type watcher struct {
 	// A backend that is ready for the first time is no event.
 	down   map[string]map[string]bool
 	faults map[string]map[string]int // for how many looks a failure has lasted, by part and code
+	lapses *lapses
 }
 
 func newWatcher(record func(api.Event)) *watcher {
-	return &watcher{record: record, down: map[string]map[string]bool{}}
+	return &watcher{record: record, down: map[string]map[string]bool{}, lapses: newLapses()}
 }
 
 // Run records what happens to nodes, services, backends and this node's status until ctx ends.
@@ -73,19 +74,17 @@ func (w *watcher) compare(old, v *state.View) {
 	c := v.Since(old)
 	all := c.All
 	if all {
-		c = &state.Changes{Nodes: true}
+		c = &state.Changes{Nodes: true, Ingress: true}
 		for s := range v.Services() {
 			c.Services = append(c.Services, state.Change[state.ServiceView]{Old: old.Service(s.Key()), New: s})
 		}
 		maps.DeleteFunc(w.down, func(key string, _ map[string]bool) bool { return v.Service(key) == nil })
 	}
-	if !c.Nodes && len(c.Services) == 0 {
-		return
-	}
 	members := all || c.InNodes(state.NodeLiveness|state.NodeRest)
 	if w.keeper == "" || members {
 		w.keeper = placement.Chosen(v, election, (*state.NodeView).Available)
 	}
+	w.recordLapses(old, v, c)
 	first := w.keeper == v.Self
 	if first && members {
 		w.nodes(old, v)

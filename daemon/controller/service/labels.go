@@ -187,7 +187,7 @@ func (ss *Services) declareLabels(ctx context.Context) error {
 }
 
 // declared are the services that this node's endpoints declare by labels, by key.
-// Where two declare one differently, the older endpoint's word counts.
+// Where two declare one differently, the one with further protections counts, and else that of the older endpoint.
 func (ss *Services) declared(sn *state.Snapshot) map[string]spec.Service {
 	want, by := map[string]spec.Service{}, map[string]*state.Endpoint{}
 	for _, e := range sn.OwnEndpoints(state.WithOwnLabels) {
@@ -196,11 +196,23 @@ func (ss *Services) declared(sn *state.Snapshot) map[string]spec.Service {
 			if only := networkOf(&s, e.Labels); only != "" && only != e.Network {
 				continue
 			}
-			old := by[s.Key()]
-			if old == nil || cmp.Or(cmp.Compare(e.Created, old.Created), strings.Compare(e.ID, old.ID)) < 0 {
+			old, rival := by[s.Key()], want[s.Key()]
+			if old == nil || cmp.Or(byProtections(&s, &rival), cmp.Compare(e.Created, old.Created), strings.Compare(e.ID, old.ID)) < 0 {
 				by[s.Key()], want[s.Key()] = e.Endpoint, s
 			}
 		}
 	}
 	return want
+}
+
+// byProtections puts first the declaration that has the other's protections and more.
+func byProtections(a, b *spec.Service) int {
+	ofA, ofB := spec.Protections(a, spec.ServiceSettings), spec.Protections(b, spec.ServiceSettings)
+	switch {
+	case spec.Exceeds(ofA, ofB):
+		return -1
+	case spec.Exceeds(ofB, ofA):
+		return 1
+	}
+	return 0
 }

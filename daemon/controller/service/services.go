@@ -63,28 +63,30 @@ func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, erro
 	if err := ss.Ports.CheckNodePorts(s); err != nil {
 		return nil, err
 	}
-	err := ss.Change(ctx, ss.Space, func(sn *state.Snapshot) ([]state.Op, error) {
-		s := s
-		s.Explicit = slices.Clone(s.Explicit)
-		var pins []state.Op
-		for i := range s.Explicit {
-			b := &s.Explicit[i]
-			if err := anchor(sn, s.Key(), b); err != nil {
-				return nil, err
-			}
-			pins = append(pins, sn.View().Repin(state.BackendRef(s.Key(), b.Addr, b.Via))...)
-		}
-		ops, err := ss.addOps(sn, s)
-		if err != nil {
-			return nil, err
-		}
-		allocated, err := ss.vipOps(sn, ss.picker(sn), s)
-		return slices.Concat(allocated, ops, pins), err
-	})
+	err := ss.Change(ctx, ss.Space, func(sn *state.Snapshot) ([]state.Op, error) { return ss.storeOps(sn, s) })
 	if err != nil {
 		return nil, err
 	}
 	return ss.Show(ctx, s.FullName(), false)
+}
+
+// storeOps returns the changes of Add for a complete service.
+func (ss *Services) storeOps(sn *state.Snapshot, s spec.Service) ([]state.Op, error) {
+	s.Explicit = slices.Clone(s.Explicit)
+	var pins []state.Op
+	for i := range s.Explicit {
+		b := &s.Explicit[i]
+		if err := anchor(sn, s.Key(), b); err != nil {
+			return nil, err
+		}
+		pins = append(pins, sn.View().Repin(state.BackendRef(s.Key(), b.Addr, b.Via))...)
+	}
+	ops, err := ss.addOps(sn, s)
+	if err != nil {
+		return nil, err
+	}
+	allocated, err := ss.vipOps(sn, ss.picker(sn), s)
+	return slices.Concat(allocated, ops, pins), err
 }
 
 // Plan adds to a draft what Add stores for each service. All are checked against the result, so they may exchange
@@ -295,12 +297,9 @@ func (ss *Services) Remove(ctx context.Context, name string) error {
 // RemoveOps returns the changes of Remove for each name.
 func (ss *Services) RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, error) {
 	return controller.ForEach(names, func(sn *state.Snapshot, name *string) ([]state.Op, error) {
-		key := spec.KeyOf(*name)
-		if !sn.Has(serviceID(key)) {
-			for rec, o := range state.Find[spec.Service](sn, state.ByKey(key)) {
-				return nil, controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "remove")
-			}
-			return nil, api.Errorf(api.CodeNotFound, "no service %s", *name)
+		key, err := storedKey(sn, *name, "remove")
+		if err != nil {
+			return nil, err
 		}
 		ops := []state.Op{state.Del(state.Cluster, state.KindService, key), state.Del(state.Cluster, state.KindVIP, key),
 			state.Whole(state.ServiceObject(key))}
@@ -310,4 +309,16 @@ func (ss *Services) RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, 
 		}
 		return ops, nil
 	})(sn)
+}
+
+// storedKey returns the key of a service of a command or a file. do is the verb for the error.
+func storedKey(sn *state.Snapshot, name, do string) (string, error) {
+	key := spec.KeyOf(name)
+	if sn.Has(serviceID(key)) {
+		return key, nil
+	}
+	for rec, o := range state.Find[spec.Service](sn, state.ByKey(key)) {
+		return "", controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), do)
+	}
+	return "", api.Errorf(api.CodeNotFound, "no service %s", name)
 }

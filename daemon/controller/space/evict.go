@@ -10,13 +10,13 @@ import (
 )
 
 // evict shuts a node out and waits until it does not count as alive any more. It notes the kept protections in f.
-func (sp *Space) evict(ctx context.Context, f *api.Forgotten, drop []string) error {
+func (sp *Space) evict(ctx context.Context, f *api.Forgotten) error {
 	id, name := state.NodeID(f.ID), f.Node
 	_, err := sp.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		if sn.Has(state.EvictedID(id)) {
 			return nil, nil
 		}
-		h, err := handOver(sn, id, drop)
+		h, err := handOver(ctx, sn, id)
 		if err != nil {
 			return nil, err
 		}

@@ -132,12 +132,12 @@ func (sp *Space) Forget(ctx context.Context, q api.ForgetRequest) (*api.Forgotte
 	if id == sp.Self {
 		return nil, api.Invalid("%s is this node: `nodectl leave` hands its space over in good order", name)
 	}
-	if _, err := handOver(sp.Store.Snapshot(), id, q.Drop); err != nil { // before the vote
+	if _, err := handOver(ctx, sp.Store.Snapshot(), id); err != nil { // before the vote
 		return nil, err
 	}
 	f := &api.Forgotten{Node: name, ID: string(id), Forced: q.Force, Ranges: []string{}}
 	if q.Evict {
-		if err := sp.evict(ctx, f, q.Drop); err != nil {
+		if err := sp.evict(ctx, f); err != nil {
 			return nil, err
 		}
 	}
@@ -331,7 +331,7 @@ func (sp *Space) takeOver(ctx context.Context, id state.NodeID, name string, q a
 			return nil, api.Errorf(api.CodeNotReady, "forget %s: %v: try again", name, err)
 		}
 		if id != "" {
-			h, err := handOver(sn, id, q.Drop)
+			h, err := handOver(ctx, sn, id)
 			if err != nil {
 				return nil, err
 			}

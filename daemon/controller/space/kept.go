@@ -5,15 +5,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/access"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // The records of a node stop counting when it is forgotten, is evicted or leaves. Those that keep clients out are
@@ -46,14 +45,8 @@ type handover struct {
 	skip func(r *state.Record, source string) bool // may be nil
 
 	copies []state.Op
-	kept   []string // titles of the copies that no Nodefile hides
-	losses []loss
-}
-
-// loss is a protection that cannot be kept, because another declaration of its object would count.
-type loss struct {
-	title, successor string
-	names            []string
+	kept   []string       // titles of the copies that no Nodefile hides
+	losses []access.Lapse // cannot be kept, because another declaration of their object would count
 }
 
 func (p protective[T]) clusterID(key string) state.ID {
@@ -78,7 +71,8 @@ func (p protective[T]) keep(sn *state.Snapshot, node state.NodeID, h *handover) 
 		if next == nil {
 			h.kept = append(h.kept, p.title(x))
 		} else if names := p.lost(v, x, next); len(names) > 0 {
-			h.losses = append(h.losses, loss{title: p.title(x), successor: where, names: names})
+			text := fmt.Sprintf("without %s, %s is replaced by %s", v.NodeName(node), p.title(x), where)
+			h.losses = append(h.losses, access.Lapse{Lapse: api.Lapse{Settings: names, Text: text}})
 			continue
 		}
 		if p.stored(sn, key) == nil {
@@ -160,24 +154,11 @@ func (h *handover) plan(sn *state.Snapshot, node state.NodeID) {
 	}
 }
 
-// handOver returns what keeps the protections of a node that goes. It refuses to lose one that drop does not name.
-func handOver(sn *state.Snapshot, node state.NodeID, drop []string) (*handover, error) {
+// handOver returns what keeps the protections of a node that goes. It refuses to lose one that the request does not name.
+func handOver(ctx context.Context, sn *state.Snapshot, node state.NodeID) (*handover, error) {
 	h := new(handover)
 	h.plan(sn, node)
-	var texts, flags []string
-	for _, l := range h.losses {
-		names := slices.DeleteFunc(l.names, func(name string) bool { return slices.Contains(drop, name) })
-		if len(names) > 0 {
-			texts = append(texts, fmt.Sprintf("%s would be replaced by %s", l.title, l.successor))
-			flags = append(flags, names...)
-		}
-	}
-	if len(texts) == 0 {
-		return h, nil
-	}
-	slices.Sort(flags)
-	return nil, api.Invalid("without %s, access could widen: %s: change or remove that declaration, or give --drop %s",
-		sn.View().NodeName(node), word.List(texts, state.MaxNamed), strings.Join(slices.Compact(flags), " --drop "))
+	return h, controller.Refusal(ctx, h.losses)
 }
 
 // keepUndeclared keeps the protections that this node's records have and its Nodefile lacks, if the records came from
@@ -189,7 +170,7 @@ func (sp *Space) keepUndeclared(ctx context.Context, declares func(state.Kind, s
 	h.plan(sp.Store.Snapshot(), sp.Self)
 	for _, l := range h.losses {
 		sp.Log.Warn("the Nodefile lacks a protection of this node's earlier one, and a more open declaration counts",
-			"object", l.title, "counts", l.successor)
+			"lapse", l.Text)
 	}
 	if len(h.copies) == 0 {
 		return nil
@@ -210,10 +191,10 @@ func (sp *Space) Resume(ctx context.Context, declares func(kind state.Kind, key 
 }
 
 // sendCopies stores the copies of a node that leaves, and returns when its heir has them.
-func (sp *Space) sendCopies(ctx context.Context, heir state.NodeID, drop []string) (kept []string, _ error) {
+func (sp *Space) sendCopies(ctx context.Context, heir state.NodeID) (kept []string, _ error) {
 	var h *handover
 	_, err := sp.Store.Write(ctx, func(sn *state.Snapshot) (_ []state.Op, err error) {
-		if h, err = handOver(sn, sp.Self, drop); err != nil {
+		if h, err = handOver(ctx, sn, sp.Self); err != nil {
 			return nil, err
 		}
 		return h.copies, nil

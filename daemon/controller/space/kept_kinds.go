@@ -1,11 +1,10 @@
 package space
 
 import (
-	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -18,7 +17,7 @@ var keepers = []keeper{
 		source:  func(p *spec.Policy) *string { return &p.Source },
 		title:   func(p *spec.Policy) string { return "policy " + p.FullName() },
 		inForce: func(v *state.View, key string) *spec.Policy { return withKey(v.Policies, key) },
-		lost:    policyLost,
+		lost:    func(_ *state.View, was, next *spec.Policy) []string { return access.PolicyLoosens(was, next) },
 		copyOf:  copyPolicy,
 	},
 	protective[spec.Service]{
@@ -26,7 +25,7 @@ var keepers = []keeper{
 		source:  func(s *spec.Service) *string { return &s.Source },
 		title:   func(s *spec.Service) string { return "service " + s.FullName() },
 		inForce: serviceInForce,
-		lost:    serviceLost,
+		lost:    func(_ *state.View, was, next *spec.Service) []string { return access.ServiceLoosens(was, next) },
 		copyOf:  copyService,
 	},
 	protective[spec.IngressRoute]{
@@ -34,7 +33,7 @@ var keepers = []keeper{
 		source:  func(r *spec.IngressRoute) *string { return &r.Source },
 		title:   func(r *spec.IngressRoute) string { return "ingress " + r.Key() },
 		inForce: func(v *state.View, key string) *spec.IngressRoute { return withKey(v.Ingress, key) },
-		lost:    routeLost,
+		lost:    access.RouteLoosens,
 		copyOf:  copyRoute,
 	},
 }
@@ -44,16 +43,6 @@ func withKey[T interface{ Key() string }](list []T, key string) (none T) {
 		return list[i]
 	}
 	return none
-}
-
-// policyLost takes any difference for a loss.
-func policyLost(_ *state.View, was, next *spec.Policy) []string {
-	same := *next
-	same.Source = was.Source
-	if reflect.DeepEqual(was, &same) {
-		return nil
-	}
-	return []string{"policy"}
 }
 
 func copyPolicy(_ *state.Snapshot, _ state.NodeID, p spec.Policy) *spec.Policy {
@@ -70,54 +59,18 @@ func serviceInForce(v *state.View, key string) *spec.Service {
 	return nil
 }
 
-// admitsMore reports whether an allowlist has clients that an earlier one lacks. An empty list admits all.
-func admitsMore(was, next []netip.Prefix) bool {
-	isNew := func(p netip.Prefix) bool {
-		return !slices.ContainsFunc(was, func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Contains(p.Addr()) })
-	}
-	return len(was) > 0 && (len(next) == 0 || slices.ContainsFunc(next, isNew))
-}
-
-func serviceLost(_ *state.View, was, next *spec.Service) (names []string) {
-	if admitsMore(was.Sources, next.Sources) {
-		names = append(names, "source")
-	}
-	if admitsMore(was.NodeAddrs, next.NodeAddrs) {
-		names = append(names, "nodeport_addresses")
-	}
-	return names
-}
-
 // copyService keeps a restricted service. One from labels travels with its containers, and is kept only if another
 // declaration is more open.
 func copyService(sn *state.Snapshot, node state.NodeID, s spec.Service) *spec.Service {
-	if s.Source == spec.FromNodefile && len(serviceLost(nil, &s, new(spec.Service))) > 0 {
+	if s.Source == spec.FromNodefile && len(access.ServiceLoosens(&s, new(spec.Service))) > 0 {
 		return &s
 	}
 	for rec, other := range state.Find[spec.Service](sn, state.ByKey(s.Key())) {
-		if remains(sn, &rec, node) && len(serviceLost(nil, &s, other)) > 0 {
+		if remains(sn, &rec, node) && len(access.ServiceLoosens(&s, other)) > 0 {
 			return &s
 		}
 	}
 	return nil
-}
-
-func routeLost(v *state.View, was, next *spec.IngressRoute) (names []string) {
-	if v.Trust.Private(was) && !v.Trust.Private(next) {
-		names = append(names, "private")
-	}
-	if admitsMore(was.Clients, next.Clients) {
-		names = append(names, "client")
-	}
-	isNew := func(user string) bool { return !slices.Contains(was.Users, user) }
-	if len(was.Users) > 0 && (len(next.Users) == 0 || slices.ContainsFunc(next.Users, isNew)) {
-		names = append(names, "user")
-	}
-	anyLogin := was.ForwardAuth.Service == state.ClosedService // see withoutService
-	if was.Authenticated() && (!next.Authenticated() || was.ForwardAuth != next.ForwardAuth && !anyLogin) {
-		names = append(names, "forward_auth")
-	}
-	return names
 }
 
 // copyRoute keeps a Nodefile's protected route, and any other whose requests a more open route would get.
@@ -144,7 +97,7 @@ func uncovers(sn *state.Snapshot, node state.NodeID, r *spec.IngressRoute) bool 
 		return false
 	}
 	for rec, replica := range state.Find[spec.IngressRoute](sn, state.ByKey(r.Key())) {
-		if remains(sn, &rec, node) && len(routeLost(v, r, replica)) == 0 {
+		if remains(sn, &rec, node) && len(access.RouteLoosens(v, r, replica)) == 0 {
 			return false
 		}
 	}
@@ -156,7 +109,7 @@ func uncovers(sn *state.Snapshot, node state.NodeID, r *spec.IngressRoute) bool 
 		sameHost := o.Host == r.Host
 		widerHost := !sameHost && (o.Host == "" || o.Host == "*."+parent)
 		follows := sameHost && o.Covers(r.Path) || widerHost && (o.Covers(r.Path) || r.Covers(o.Path))
-		if follows && len(routeLost(v, r, o)) > 0 {
+		if follows && len(access.RouteLoosens(v, r, o)) > 0 {
 			return true
 		}
 	}

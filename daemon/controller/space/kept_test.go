@@ -81,10 +81,10 @@ func inForce(v *state.View) string {
 	return strings.Join(list, ", ")
 }
 
-func forget(t *testing.T, sp *Space, q api.ForgetRequest) (*api.Forgotten, error) {
+func forget(t *testing.T, sp *Space, q api.ForgetRequest, drop ...string) (*api.Forgotten, error) {
 	q.Node = "node2"
 	q.Force = true
-	return sp.Forget(t.Context(), q)
+	return sp.Forget(api.WithDrop(t.Context(), drop...), q)
 }
 
 func TestProtectionsOutliveTheirNode(t *testing.T) {
@@ -133,16 +133,16 @@ func TestForgetRefusesALoss(t *testing.T) {
 	env, sp := newSpace(t)
 	deadPeer(t, env, dbPolicy+admin+restricted, "")
 	env.Put(declaredBy(t, spec.FromCommand, otherPolicy+openAdmin+openService)...)
-	for _, q := range []api.ForgetRequest{{Drop: []string{"private"}}, {Drop: []string{"private"}, Evict: true}} {
-		_, err := forget(t, sp, q)
-		if fake.Code(err) != api.CodeInvalid || !strings.HasSuffix(err.Error(), "give --drop policy --drop source") {
+	for _, q := range []api.ForgetRequest{{}, {Evict: true}} {
+		_, err := forget(t, sp, q, "private")
+		if fake.Code(err) != api.CodeProtected || !strings.HasSuffix(err.Error(), "--drop ingress,source") {
 			t.Errorf("%+v: %v", q, err)
 		}
 	}
 	if got := inForce(env.View()); got != "policy nodefile, service nodefile, /admin nodefile" {
 		t.Errorf("while the node is dead: %s", got)
 	}
-	if _, err := forget(t, sp, api.ForgetRequest{Drop: []string{"private", "policy", "source"}}); err != nil {
+	if _, err := forget(t, sp, api.ForgetRequest{}, "private", "ingress", "source"); err != nil {
 		t.Fatal(err)
 	}
 	if got := inForce(env.View()); got != "policy command, service command, /admin command" {
@@ -189,7 +189,7 @@ func TestCopyBehindAnotherNodefile(t *testing.T) {
 	env, _ := newSpace(t)
 	deadPeer(t, env, dbPolicy, "")
 	env.Put(declaredBy(t, spec.FromNodefile, dbPolicy)...)
-	h, err := handOver(env.Store.Snapshot(), env.Self, nil)
+	h, err := handOver(t.Context(), env.Store.Snapshot(), env.Self)
 	if err != nil || len(h.copies) != 1 || len(h.kept) != 0 {
 		t.Errorf("%+v, %v; want a copy that is not announced", h, err)
 	}

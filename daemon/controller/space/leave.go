@@ -17,12 +17,12 @@ import (
 
 // Leave gives the node's address space and protections to another node, and announces its end to the
 // peers. Its workloads must be detached before.
-func (sp *Space) Leave(ctx context.Context, q api.LeaveRequest) (d api.Departure, _ error) {
-	err := sp.leave(ctx, q.Drop, &d)
+func (sp *Space) Leave(ctx context.Context) (d api.Departure, _ error) {
+	err := sp.leave(ctx, &d)
 	return d, err
 }
 
-func (sp *Space) leave(ctx context.Context, drop []string, d *api.Departure) (err error) {
+func (sp *Space) leave(ctx context.Context, d *api.Departure) (err error) {
 	if err := sp.WaitDeclared(ctx); err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (sp *Space) leave(ctx context.Context, drop []string, d *api.Departure) (er
 	if err != nil {
 		return err
 	}
-	if d.Kept, err = sp.sendCopies(ctx, heir, drop); err != nil {
+	if d.Kept, err = sp.sendCopies(ctx, heir); err != nil {
 		return err
 	}
 	if err := ipam.HandOver(ctx, sp.Store, sp.Self, sp.RingID(), heir, asker{sp}); err != nil {

@@ -189,7 +189,8 @@ func TestNodesLeaveTogether(t *testing.T) {
 		}
 		c.sync()
 		for _, n := range c.nodes[:5] {
-			c.check(n.space.Leave(t.Context()))
+			_, err := n.space.Leave(t.Context())
+			c.check(err)
 		}
 		c.sync()
 		for _, n := range c.nodes[:5] {

@@ -55,6 +55,7 @@ var placeholders = map[string]struct {
 	"ROUTE":       {text(), "HOST, HOST/PATH or /PATH. An exact path ends in $."},
 	"ROWS":        {unsigned().WithMax(api.MaxDNSStatsRows), "The number of top names and clients. Default: 10."},
 	"SLOT":        {unsigned(), "Selects the backend, modulo the number of backends."},
+	"SETTINGS":    {text(), "The protections that the change may remove, such as user or source, separated by commas."},
 	"SOURCE":      {text(), "Only this source: internet, lan, device, a device or interface name, or an address."},
 	"SERVICE":     {text(), "A service, as NAME or NAME.NAMESPACE. Default: all that routes use."},
 	"TARGET":      {text(), "An IP address, a DNS name or the name of an object."},

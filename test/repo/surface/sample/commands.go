@@ -39,6 +39,7 @@ func Commands(snapshot, policies string) map[string]string {
 		"publish add": "80 " + AddrPort, "publish rm": "80", "publish ls": "", "handover": "80",
 		"publish ipv6 status": "", "publish ipv6 on": "", "publish ipv6 off": "",
 		"ingress add": "a.example web", "ingress rm": "a.example", "ingress ls": "", "ingress show": "a.example",
+		"ingress set": "a.example --compress", "service set": "web --check tcp",
 		"ingress ca": "", "ingress trace": "a.example", "ingress traefik": "", "ingress proxies": "web",
 		"policy add": "-f " + policies, "policy rm": "text.text", "policy ls": "", "policy show": "text.text",
 		"policy test": "--from a --to b:80",

@@ -1,0 +1,42 @@
+package spec
+
+import "slices"
+
+// AsProtection marks a setting that keeps clients out. A command that would remove it is refused, unless it names that
+// loss; see package access.
+func (s Setting[T]) AsProtection() Setting[T] {
+	s.Protects = true
+	return s
+}
+
+// Protections returns the names of the protections that t has, in the order of its settings.
+func Protections[T any](t *T, settings []Setting[T]) (names []string) {
+	for i := range settings {
+		s := &settings[i]
+		if s.Protects && len(s.Lines(t)) > 0 {
+			names = append(names, s.Name)
+		}
+		names = append(names, Protections(t, s.Block)...)
+	}
+	return names
+}
+
+// Protections returns the directions that the policy closes.
+func (p *Policy) Protections() (names []string) {
+	for _, d := range Directions {
+		if _, isolates := p.Rules(d); isolates {
+			names = append(names, d.String())
+		}
+	}
+	return names
+}
+
+// Lacking returns the names of some protections that others do not include.
+func Lacking(some, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(some), func(name string) bool { return slices.Contains(others, name) })
+}
+
+// Exceeds reports whether some protections are all of others, and more.
+func Exceeds(some, others []string) bool {
+	return len(some) > len(others) && len(Lacking(others, some)) == 0
+}
