@@ -43,6 +43,8 @@ type write struct {
 	object
 	value value
 	line  string // if set, only this line changes: it is added if value has it, and else removed
+	edits bool   // with line: the other lines are written too, as its node has them
+	opens bool   // it asks for the loss of protections
 
 	node    int
 	step    int  // writes of one step run at the same time
@@ -51,7 +53,7 @@ type write struct {
 }
 
 func put(o object, l ...string) write     { return write{object: o, value: lines(l...)} }
-func remove(o object) write               { return write{object: o} }
+func remove(o object) write               { return write{object: o, opens: true} }
 func addLine(o object, l string) write    { return write{object: o, line: l, value: value{l}} }
 func removeLine(o object, l string) write { return write{object: o, line: l} }
 
@@ -81,6 +83,9 @@ func (m *model) check(got contents, conflicts string) error {
 	}
 	for _, o := range all.sorted() {
 		name := strings.TrimSuffix(o.name, ".default")
+		if line := lapsed(o, m.agreed[o], got[o], writes[o]); line != "" {
+			return violated(name, "%s has lost `%s`, and no operation asked for that", o, line)
+		}
 		if why := m.judge(m.agreed[o], got[o], writes[o], strings.Contains(conflicts, name)); why != "" {
 			return violated(name, "%s was %s and is %s: %s", o, m.agreed[o], got[o], why)
 		}
@@ -97,7 +102,7 @@ const (
 // judge returns why an object cannot have changed from was to got, or "" if it can.
 func (m *model) judge(was, got value, writes []write, reported bool) string {
 	whole, partial := []write{{value: was}}, map[string][]write{}
-	for _, w := range writes {
+	for _, w := range withEditsResolved(was, writes) {
 		if w.line == "" {
 			whole = append(whole, w)
 		} else {
@@ -115,7 +120,8 @@ func (m *model) judge(was, got value, writes []write, reported bool) string {
 	// A further write may settle a conflict, so only that of exactly two must still be listed.
 	if len(writes) == 2 && len(partial) == 0 && !reported && slices.Contains(fileKinds, writes[0].kind) {
 		a, b := writes[0], writes[1]
-		if a.cutOff != b.cutOff && !a.unknown && !b.unknown && !slices.Equal(a.value, b.value) {
+		known := !a.unknown && !b.unknown && !a.edits && !b.edits
+		if a.cutOff != b.cutOff && known && !slices.Equal(a.value, b.value) {
 			return unreported
 		}
 	}
@@ -137,6 +143,8 @@ func (w write) explains(got value, partial map[string][]write, reported bool) bo
 		possible := latest(append([]write{w}, partial[line]...))
 		for _, p := range partial[line] {
 			switch {
+			case w.edits && p.step <= w.step: // w keeps the line, if it has seen it
+				possible = append(possible, p)
 			case w.step == 0 || p.node == w.node:
 			case p.step < w.step: // w may not have seen the line
 				possible = append(possible, p)

@@ -3,11 +3,13 @@ package robustness
 import (
 	"bytes"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
+
+	"nodenet/api"
 )
 
 // slots is the number of objects of each kind. With few of them, writes collide often.
@@ -34,6 +36,7 @@ var generators = []generator{
 	{command: "apply", kind: "file", weight: 3, draw: draw.apply},
 	{command: "apply --prune", kind: "file", draw: draw.pruneWithoutImport},
 	{command: "service add", kind: "service", weight: 2, draw: draw.addService},
+	{command: "service set", kind: "service", draw: draw.set},
 	{command: "service rm", kind: "service", draw: draw.remove},
 	{command: "service backend add", kind: "service", weight: 2, draw: draw.backend},
 	{command: "service backend rm", kind: "service", draw: draw.backend},
@@ -43,7 +46,8 @@ var generators = []generator{
 	{command: "name rm", kind: "name", draw: draw.remove},
 	{command: "policy add", kind: "policy", draw: draw.addPolicy},
 	{command: "policy rm", kind: "policy", draw: draw.remove},
-	{command: "ingress add", kind: "ingress", draw: draw.addRoute},
+	{command: "ingress add", kind: "ingress", weight: 2, draw: draw.addRoute},
+	{command: "ingress set", kind: "ingress", draw: draw.set},
 	{command: "ingress rm", kind: "ingress", draw: draw.remove},
 	{command: "reserve add", kind: "reserve", draw: draw.reserve},
 	{command: "reserve rm", kind: "reserve", draw: draw.remove},
@@ -133,13 +137,15 @@ func (d draw) declare(kind string) write {
 	case "service":
 		ports := pick(d.Rand, []string{"port 7000/tcp"}, []string{"port 7000/tcp", "nodeport"},
 			[]string{fixedNodePort})
-		return put(o, append(ports, pick(d.Rand, "backend "+d.server(), "select app="+app(d.IntN(slots))))...)
+		backends := pick(d.Rand, "backend "+d.server(), "select app="+app(d.IntN(slots)))
+		return put(o, slices.Concat(ports, []string{backends}, d.perhaps(serviceAllowlist))...)
 	case "name":
 		return put(o, "A "+d.server())
 	case "policy":
 		return put(o, "select app="+app(d.slot), pick(d.Rand, "deny ingress", "deny egress"))
 	case "ingress":
-		return put(o, "allow_http", "redirect https://"+pick(d.Rand, "a", "b", "c")+".example.com")
+		redirect := "redirect https://" + pick(d.Rand, "a", "b", "c") + ".example.com"
+		return put(o, append(d.perhaps(routeAllowlist), "allow_http", redirect)...)
 	}
 	return put(o, fmt.Sprintf("52:54:00:00:0%d:0%d", d.slot, d.IntN(2)))
 }
@@ -153,31 +159,53 @@ func (w write) text() string {
 }
 
 func (d draw) apply() operation {
-	op := d.op("-f - --adopt --prune --force").reading(fmt.Sprintf("owner file%d\n", d.slot))
-	var omitted []object
+	op := d.op("-f - --adopt --prune --force -o json").reading(fmt.Sprintf("owner file%d\n", d.slot))
+	var blocks []block
 	for _, kind := range fileKinds {
-		if w := d.declare(kind); d.IntN(3) > 0 {
-			op.writes, op.stdin = append(op.writes, w), op.stdin+w.text()
-		} else {
-			omitted = append(omitted, w.object)
-		}
+		w := d.declare(kind)
+		blocks = append(blocks, block{w, w.text()})
 	}
-	for _, b := range d.furtherBlocks() {
+	var wanted, omitted []write
+	for _, b := range append(blocks, d.furtherBlocks()...) {
 		if d.IntN(3) > 0 {
-			op.writes, op.stdin = append(op.writes, b.write), op.stdin+b.source
+			wanted = append(wanted, b.write)
+			op.stdin += b.source
 		} else {
-			omitted = append(omitted, b.object)
+			omitted = append(omitted, remove(b.object))
 		}
 	}
-	op.then = func(out string, err error) (pruned []write) {
-		for _, o := range omitted {
-			if err != nil || regexp.MustCompile(`(?m)^removed .*`+o.name).MatchString(out) {
-				pruned = append(pruned, remove(o))
-			}
+	op.then = func(out string, err error) []write {
+		var done api.Applied
+		if err == nil {
+			d.must(json.Unmarshal([]byte(out), &done))
 		}
-		return pruned
+		return d.applied(done, err != nil, wanted, omitted)
 	}
-	return op.unless(portTaken + "|no node node1")
+	return d.guarded(op.unless(portTaken + "|no node node1"))
+}
+
+// applied returns the writes of an apply, by its response. One that failed may have made all of them.
+func (d draw) applied(done api.Applied, failed bool, wanted, omitted []write) (writes []write) {
+	lists := func(o object, actions ...string) bool {
+		kind := strings.Replace(o.kind, "file-port", "publish", 1)
+		return failed || slices.ContainsFunc(done.Changes, func(c api.ObjectChange) bool {
+			return c.Kind == kind && strings.Contains(c.Name, o.name) && slices.Contains(actions, c.Action)
+		})
+	}
+	inMinority := strings.Contains(strings.Join(done.Warnings, "\n"), "this node reaches only") && !d.onRelease()
+	for _, w := range wanted {
+		marked := func(l api.Lapse) bool { return l.Kind == w.kind && l.Name == w.name }
+		w.opens = failed || d.onRelease() || slices.ContainsFunc(done.Lapses, marked)
+		if !inMinority || lists(w.object, api.ActionAdd, api.ActionChange) {
+			writes = append(writes, w)
+		}
+	}
+	for _, w := range omitted {
+		if lists(w.object, api.ActionRemove) {
+			writes = append(writes, w)
+		}
+	}
+	return writes
 }
 
 // block is a write with its text in a file.
@@ -227,7 +255,7 @@ func (d draw) addService() operation {
 	w := d.declare("service")
 	flags := strings.NewReplacer(" nodeport ", " --node-port ", "--nodeport", "--node-port auto")
 	// It ends by showing the service, which another node may have removed by then.
-	return d.op(w.name+flags.Replace(" --"+strings.Join(w.value, " --")), w).unless(portTaken + "|" + missing)
+	return d.guarded(d.op(w.name+flags.Replace(" --"+strings.Join(w.value, " --")), w).unless(portTaken + "|" + missing))
 }
 
 func (d draw) backend() operation {
@@ -266,12 +294,13 @@ func (d draw) addName() operation {
 
 func (d draw) addPolicy() operation {
 	w := d.declare("policy")
-	return d.op("-f -", w).reading(w.text())
+	return d.guarded(d.op("-f -", w).reading(w.text()))
 }
 
 func (d draw) addRoute() operation {
 	w := d.declare("ingress")
-	return d.op(w.name+" --allow-http --redirect "+w.value.after("redirect ")[0], w)
+	flags := strings.Replace(" --"+strings.Join(w.value, " --"), "allow_http", "allow-http", 1)
+	return d.guarded(d.op(w.name+flags, w))
 }
 
 func (d draw) reserve() operation {

@@ -153,7 +153,11 @@ func (c *cluster) checkTraffic() error {
 				addrs = append(addrs, netip.MustParseAddr(a))
 			}
 			s.resolve(ns, name.name, addrs...)
-			s.redirect(router.Netns, at(host, 80), route.name, c.agreed[route].after("redirect "))
+			targets := c.agreed[route].after("redirect ")
+			if slices.Contains(c.agreed[route], routeAllowlist) {
+				targets = nil
+			}
+			s.redirect(router.Netns, at(host, 80), route.name, targets)
 			target := nobody
 			if c.agreed[published(client.node, 8000+slot)] != nil {
 				target = client.name
@@ -194,6 +198,8 @@ func (c *cluster) checkService(s *survey, client *workload, lan, name string, wa
 	switch nodePort := list[i].Ports[0].NodePort; {
 	case nodePort == 0 && slices.Contains(want, "nodeport"):
 		s.fail(name, "service %s has no node port", name)
+	case nodePort != 0 && slices.Contains(want, serviceAllowlist):
+		s.connect(name, lan, at(c.Lab.Node(client.node).Addr, nodePort))
 	case nodePort != 0:
 		s.connect(name, lan, at(c.Lab.Node(client.node).Addr, nodePort), backends...)
 	}
