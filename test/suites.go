@@ -142,7 +142,7 @@ var table = []suite.Suite{
 	{Name: "systems/remote", Run: full, What: "the client-only build over SSH", Needs: "build-client ssh"},
 	{Name: "systems/runtimes", Run: full, What: "Docker, Podman, containerd and Nomad", Needs: "docker-new nomad traefik"},
 	{Name: "systems/swarm", Run: full, What: "the Swarm guide", Needs: "package compose docker-new sshd"},
-	{Name: "systems/traefik", Run: full, What: "the same labels in Traefik and nodenet, on 5000 generated sites",
+	{Name: "systems/traefik", Run: full, What: "the same labels in Traefik and nodenet, on 5000 generated sites, and Ingresses",
 		Needs: "traefik", Packages: "test/systems/traefik/..."},
 	{Name: "systems/ui", Run: full, What: "the web UI in Chromium", Needs: "chromium dnsmasq"},
 	{Name: "systems/upgrade:earlier", Run: full, What: "upgrades from all earlier releases, with stopped daemons",
