@@ -234,6 +234,7 @@ func (r round) leave() {
 			r.perform(conditions{}, r.detach(w))
 		}
 	}
+	undo := r.entrustVault()
 	r.nodectl(r.victim, "leave --yes")
 	r.eventually(patience, func() error {
 		if r.Lab.Node(r.victim).Proc.Alive() {
@@ -241,12 +242,14 @@ func (r round) leave() {
 		}
 		return nil
 	})
+	undo()
 	r.replace()
 }
 
 // lose replaces a node that fails for good, with its workloads. Its last write must outlive it.
 func (r round) lose() {
 	r.retire()
+	undo := r.entrustVault()
 	last := put(object{"name", fmt.Sprintf("last%d.example.com", r.step)}, "A 192.0.2.1")
 	r.nodectl(r.victim, "name add --wait majority "+last.name+" 192.0.2.1", last)
 	r.kill()
@@ -265,6 +268,7 @@ func (r round) lose() {
 	for _, o := range devices { // before that, the command fails because the dead node does not confirm it
 		r.nodectl(r.other, "device rm "+o.name, remove(o))
 	}
+	undo()
 	r.replace()
 }
 

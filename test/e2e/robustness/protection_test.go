@@ -1,8 +1,13 @@
 package robustness
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // An allowlist for these clients keeps out all of the lab.
@@ -16,6 +21,37 @@ var protections = map[string][]string{
 	"ingress": {routeAllowlist},
 	"service": {serviceAllowlist},
 	"policy":  {"deny ingress", "deny egress"},
+}
+
+// vaultPolicy denies the datagrams that sendDenied sends throughout.
+const vaultPolicy = "policy vault {\nselect app=vault\ningress {\nport 7000/tcp\n}\n}\n"
+
+// entrustVault makes the victim's Nodefile the only place of vaultPolicy. Once the victim is no member, its result
+// finds the kept policy, and stores it by a command again.
+func (r round) entrustVault() (undo func()) {
+	if r.release != "" { // its nodes keep no protections
+		return func() {}
+	}
+	node := r.Lab.Node(r.victim)
+	file := filepath.Join(node.Dir, "Nodefile")
+	plain, err := os.ReadFile(file)
+	r.must(err)
+	r.must(os.WriteFile(file, slices.Concat(plain, []byte(vaultPolicy)), 0o600))
+	r.must(unix.Kill(node.Proc.PID, unix.SIGHUP))
+	r.eventually(patience, func() error {
+		list, err := r.run(r.victim, patience, "nodectl policy ls", "")
+		if err == nil && !strings.Contains(list, "nodefile") {
+			err = errors.New("the policy of the Nodefile is not in force")
+		}
+		return err
+	})
+	r.converge()
+	r.nodectl(r.victim, "policy rm vault --wait all")
+	return func() {
+		r.must(os.WriteFile(file, plain, 0o600))
+		r.nodectl(r.other, "policy show vault")
+		r.perform(conditions{}, operation{node: r.other, cmdline: "nodectl policy add -f -", stdin: vaultPolicy})
+	}
 }
 
 const (

@@ -166,7 +166,7 @@ func (c *cluster) furnish() {
 	fixed := put(object{"service", "fixed.default"}, "port 7000/tcp", "backend "+servers[0], "backend "+servers[1])
 	policy := put(object{"policy", "vault.default"}, "select app=vault", "ingress {", "port 7000/tcp")
 	c.perform(conditions{}, operation{node: 1, cmdline: "nodectl apply -f -", writes: []write{fixed, policy},
-		stdin: fixed.text() + "policy vault {\nselect app=vault\ningress {\nport 7000/tcp\n}\n}\n"})
+		stdin: fixed.text() + vaultPolicy})
 	c.converge()
 	for _, node := range c.nodes {
 		c.populate(node)
