@@ -12,9 +12,6 @@ import (
 // Compose projects share a service if their labels give it the same name, and `web` is a common one. Each project
 // protects its own routes, so a route from labels must not reach the containers behind another project's routes.
 
-// LabelProject is set by Docker Compose and podman-compose. Containers without it count as one project.
-const LabelProject = "com.docker.compose.project"
-
 // Backends returns the service of a route with only the backends that the route may reach, or nil if there is no such
 // service. foreign are the projects of the other backends, sorted.
 func Backends(v *state.View, r *spec.IngressRoute) (s *state.ServiceView, foreign []string) {
@@ -27,7 +24,7 @@ func Backends(v *state.View, r *spec.IngressRoute) (s *state.ServiceView, foreig
 	}
 	labels := func(b *state.BackendOf) (project, routes string) {
 		if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
-			return e.Labels[LabelProject], labelledRoutes(e.Labels)
+			return e.Labels[state.LabelComposeProject], labelledRoutes(e.Labels)
 		}
 		return "", ""
 	}
@@ -116,6 +113,6 @@ func relabelled(x state.Change[state.EndpointView]) bool {
 		return false
 	}
 	was, is := x.Old.Labels, x.New.Labels
-	return was[LabelProject] != is[LabelProject] || labelledRoutes(was) != labelledRoutes(is) ||
+	return was[state.LabelComposeProject] != is[state.LabelComposeProject] || labelledRoutes(was) != labelledRoutes(is) ||
 		was[state.LabelIngressClosed] != is[state.LabelIngressClosed]
 }

@@ -64,7 +64,7 @@ func (s *site) add(class state.Class, key string, set func(*spec.IngressRoute)) 
 // attach starts a container. Its ID is that of its Compose service with a number.
 func (s *site) attach(id string, labels ...string) {
 	all := pairs(append(labels, "service=web")...)
-	maps.Copy(all, map[string]string{labelComposeService: strings.TrimRight(id, "0123456789")})
+	maps.Copy(all, map[string]string{state.LabelComposeService: strings.TrimRight(id, "0123456789")})
 	s.started++
 	s.Endpoint(state.Endpoint{ID: id, Namespace: "default", Ready: true, Labels: all, Created: s.started,
 		Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}})

@@ -14,9 +14,6 @@ import (
 // them its requests without its protection. So the node keeps the record, until a replacement of the container shows
 // that the labels were removed on purpose.
 
-// labelComposeService is common to the replicas of one definition in a Compose file.
-const labelComposeService = "com.docker.compose.service"
-
 // keepEnded adds to want this node's protected routes that must outlast their containers.
 func (c *Routes) keepEnded(sn *state.Snapshot, want map[string]spec.IngressRoute) {
 	var kept []string
@@ -82,14 +79,14 @@ func isReplaced(was *state.EndpointView, backends []*state.EndpointView) bool {
 	if was == nil {
 		return false
 	}
-	service := was.Labels[labelComposeService]
+	service := was.Labels[state.LabelComposeService]
 	replaces := func(e *state.EndpointView) bool {
 		if e == nil {
 			return false
 		}
 		if service != "" {
-			return e.Labels[labelComposeService] == service &&
-				e.Labels[ingress.LabelProject] == was.Labels[ingress.LabelProject]
+			return e.Labels[state.LabelComposeService] == service &&
+				e.Labels[state.LabelComposeProject] == was.Labels[state.LabelComposeProject]
 		}
 		return e.Owner == was.Owner && (e.ID == was.ID || e.Name != "" && e.Name == was.Name)
 	}
