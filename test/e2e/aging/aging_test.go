@@ -189,8 +189,7 @@ func TestNodesLeaveTogether(t *testing.T) {
 		}
 		c.sync()
 		for _, n := range c.nodes[:5] {
-			_, err := n.space.Leave(t.Context())
-			c.check(err)
+			c.leave(n)
 		}
 		c.sync()
 		for _, n := range c.nodes[:5] {

@@ -236,7 +236,7 @@ func (c *cluster) replace(i int, dies bool) *node {
 		for e := range state.Of[state.Endpoint](old.Store.Snapshot(), old.Self) {
 			old.detach(e.ID)
 		}
-		c.check(old.space.Leave(c.t.Context()))
+		c.leave(old)
 	}
 	c.sync()
 	old.close()
@@ -294,4 +294,11 @@ func (n *node) addNetwork(name, prefix string) *spec.Network {
 	n.c.check(err)
 	n.c.settle()
 	return made
+}
+
+// leave lets a node leave the cluster.
+func (c *cluster) leave(n *node) {
+	c.t.Helper()
+	_, err := n.space.Leave(c.t.Context())
+	c.check(err)
 }

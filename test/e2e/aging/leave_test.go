@@ -20,7 +20,7 @@ func TestLeaveKeepsItsBlocksUntilPeersHaveApplied(t *testing.T) {
 			kept = len(ipam.Resolve(sn, "pods", ringID).Owned(leaver.Self)) > 0
 			return nil
 		}
-		c.check(leaver.space.Leave(t.Context()))
+		c.leave(leaver)
 		if !kept {
 			t.Error("the address space was handed over before a peer had applied the node's last changes")
 		}
@@ -33,7 +33,7 @@ func TestLeaveGoesOnWithoutAPeerInTrouble(t *testing.T) {
 		c.nodes[2].members.Env.Wait = func(ctx context.Context, _ uint64) error { <-ctx.Done(); return ctx.Err() }
 		c.nodes[3].side = 1 // unreachable, and not yet known as dead
 		began := time.Now()
-		c.check(c.nodes[0].space.Leave(t.Context()))
+		c.leave(c.nodes[0])
 		if took := time.Since(began); took != 3*time.Second {
 			t.Errorf("leave took %s of virtual time, want 3s", took)
 		}

@@ -167,7 +167,7 @@ func TestLeavingNodeCopiesNoNetwork(t *testing.T) {
 		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		leaver := c.nodes[1]
-		c.check(leaver.space.Leave(t.Context()))
+		c.leave(leaver)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		c.check(leaver.networks.Run(ctx))
