@@ -9,6 +9,8 @@ VERSION ?= $(DEVELOPMENT)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 # The linters look at the lines that were written after this commit.
 LINT_SINCE ?= 3f10c3b7
+# Beyond its rename limit, git takes moved files for new ones.
+ALL_RENAMES := GIT_CONFIG_PARAMETERS="'diff.renameLimit=0' $$GIT_CONFIG_PARAMETERS"
 # sudo's PATH lacks the place where Go's archive unpacks to, and a user's on
 # Debian the directories of sysctl(8) and nft(8).
 export PATH := $(PATH):/usr/local/go/bin:/usr/sbin:/sbin
@@ -51,7 +53,7 @@ lint: build ## the manual's words and links, workflows, gofmt, go vet and unused
 	@$(PLAIN) go vet ./...
 	@./.ci/tools actionlint golangci-lint
 	@./bin/actionlint .github/workflows/*.yml
-	@$(PLAIN) GOGC=400 ./bin/golangci-lint run --new-from-rev=$(LINT_SINCE) ./...
+	@$(PLAIN) $(ALL_RENAMES) GOGC=400 ./bin/golangci-lint run --new-from-rev=$(LINT_SINCE) ./...
 	@$(PLAIN) GOGC=400 ./bin/golangci-lint run --enable-only unused ./...
 
 demo: root build ## three nodes in namespaces, with commentary; as root
