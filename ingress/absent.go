@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/access"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -59,7 +60,7 @@ func (a *absences) close(r *Route) {
 	labelled := a.ofService(s)
 	r.Vouched = withHeaders(r.Vouched, labelled.vouched)
 	for _, absent := range labelled.routes {
-		if StandsIn(r.IngressRoute, absent) && Weakens(a.v, r.IngressRoute, absent) {
+		if StandsIn(r.IngressRoute, absent) && access.Weakens(a.v, r.IngressRoute, absent) {
 			place := absent.Bare()
 			place.StringPrefix = absent.StringPrefix
 			r.Absent = append(r.Absent, &place)
@@ -77,11 +78,6 @@ func StandsIn(r, other *spec.IngressRoute) bool {
 		return (r.Host == "" || r.Host == "*."+parent) && (r.Covers(other.Path) || other.Covers(r.Path))
 	}
 	return r.Covers(other.Path) && (!r.Exact || other.Exact) || other.PassThrough
-}
-
-// Weakens reports whether a route admits clients that another one refuses.
-func Weakens(v *state.View, r, other *spec.IngressRoute) bool {
-	return !AdmitsNoMore(r, other) || v.Trust.Private(other) && !v.Trust.Private(r)
 }
 
 // route returns the view's route with a key, or nil.

@@ -3,6 +3,7 @@ package ingress
 import (
 	"slices"
 
+	"nodenet/internal/access"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -72,7 +73,7 @@ func mayAsk(v *state.View, r *spec.IngressRoute) bool {
 	want := r.ForwardAuth.Route()
 	clients, _ := allowlist(r.Clients, Sources(v, r))
 	hidden := func(o *spec.IngressRoute) bool {
-		return v.Trust.Private(o) && !v.Trust.Private(r) || !listsNoMore(clients, Sources(v, o))
+		return v.Trust.Private(o) && !v.Trust.Private(r) || !access.ListsNoMore(clients, Sources(v, o))
 	}
 	return slices.ContainsFunc(v.Ingress, func(o *spec.IngressRoute) bool {
 		if o.Source != spec.FromLabel && o.Authenticated() {

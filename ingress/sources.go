@@ -42,18 +42,6 @@ func allowlist(clients, sources []netip.Prefix) (list []netip.Prefix, open bool)
 	return slices.Concat(clients, sources), len(clients)+len(sources) == 0
 }
 
-// listsNoMore reports whether an allowlist refuses all that another one does. An empty one refuses nobody.
-func listsNoMore(list, other []netip.Prefix) bool {
-	return len(other) == 0 || len(list) > 0 && len(access.Set(list, other...).Prefixes()) == 0
-}
-
-// AdmitsNoMore reports whether the logins and the allowlist of a route reject all that those of another one do.
-func AdmitsNoMore(r, other *spec.IngressRoute) bool {
-	isExtra := func(user string) bool { return !slices.Contains(other.Users, user) }
-	users := len(other.Users) == 0 || len(r.Users) > 0 && !slices.ContainsFunc(r.Users, isExtra)
-	return users && listsNoMore(r.Clients, other.Clients) && (!other.Authenticated() || r.ForwardAuth == other.ForwardAuth)
-}
-
 // inSources reports whether the route's service takes a client.
 func (r *route) inSources(client netip.Addr) bool {
 	return len(r.sources) == 0 || within(r.sources, client.WithZone(""))

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/ingress"
+	"nodenet/internal/access"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -97,7 +98,7 @@ func isReplaced(was *state.EndpointView, backends []*state.EndpointView) bool {
 // hasOpenStandIn reports whether a route to the same service would take a route's requests, and admit more clients.
 func hasOpenStandIn(v *state.View, r *spec.IngressRoute) bool {
 	return slices.ContainsFunc(v.Ingress, func(o *spec.IngressRoute) bool {
-		return o.Service == r.Service && ingress.StandsIn(o, r) && ingress.Weakens(v, o, r)
+		return o.Service == r.Service && ingress.StandsIn(o, r) && access.Weakens(v, o, r)
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/ingress"
+	"nodenet/internal/access"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -37,7 +37,7 @@ func (t *translation) guard(chosen claim, s sample) claim {
 		chosen.report.Unused = true
 	}
 	for _, c := range rivals {
-		if c.request == nil || c.request.upgraded || !ingress.AdmitsNoMore(&c.request.route, &chosen.request.route) ||
+		if c.request == nil || c.request.upgraded || !access.AdmitsNoMore(&c.request.route, &chosen.request.route) ||
 			chosen.request.route.Private && !c.request.route.Private {
 			continue
 		}
@@ -92,7 +92,7 @@ func (t *translation) stricter(c claim, s sample, scheme string) (rivals []claim
 			rival := claim{router: r, listener: l}
 			rival.request, rival.err = t.outcome(r, l, s.host, s.path)
 			if rival.request == nil && t.mayProtectMore(rival, c) ||
-				rival.request != nil && !ingress.AdmitsNoMore(&c.request.route, &rival.request.route) {
+				rival.request != nil && !access.AdmitsNoMore(&c.request.route, &rival.request.route) {
 				rivals = append(rivals, rival)
 			}
 		}
@@ -197,7 +197,7 @@ func (t *translation) checkMapped(c claim, m *spec.TraefikMapping) error {
 	if err := q.mapped(m); err != nil {
 		return err
 	}
-	if !ingress.AdmitsNoMore(&c.request.route, &q.route) {
+	if !access.AdmitsNoMore(&c.request.route, &q.route) {
 		return errOtherOptions
 	}
 	return nil
