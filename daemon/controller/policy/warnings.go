@@ -9,6 +9,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/health"
+	"nodenet/internal/redact"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -250,7 +251,11 @@ func (c *census) nearestSelector(w *workloads, selector map[string]string) strin
 	near := map[string]string{}
 	for k, v := range meant {
 		key := nearestKey(c, k, w.byLabel)
-		near[key] = nearestKey(c, v, w.byLabel[key])
+		value := nearestKey(c, v, w.byLabel[key])
+		if value != v && redact.Anyone.Label(key, value, spec.Hide) != value { // any user reads the warnings
+			return ""
+		}
+		near[key] = value
 	}
 	if w.count(near) == 0 {
 		return ""

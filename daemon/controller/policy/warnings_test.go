@@ -83,3 +83,15 @@ func TestMistypedSelector(t *testing.T) {
 		}
 	}
 }
+
+// Any user may read the warnings, but not the values of other programs' labels.
+func TestWarningsRevealNoLabel(t *testing.T) {
+	p := spec.Policy{Name: "p", Namespace: "shop", Selector: labels{"tier": "bakc"}, DenyIngress: true}
+	added, err := withWorkloads(t).Add(t.Context(), p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(added.Warnings, "\n"); !strings.HasSuffix(got, "has tier=bakc") {
+		t.Error(got)
+	}
+}
