@@ -108,11 +108,19 @@ func (l *lapses) route(v *state.View, c state.Change[spec.IngressRoute], now tim
 	return nil
 }
 
-// recordLapses records those that all nodes see on the first keeper, and those of a Nodefile's network on its node.
+// recordLapses records those that all nodes see on the first keeper. It may never have seen a protection that a
+// concurrent write has replaced, so the author of that records it, as does the node of a Nodefile's network.
 func (w *watcher) recordLapses(old, v *state.View, c *state.Changes) {
 	for _, l := range w.lapses.between(old, v, c, time.Now()) {
-		if w.keeper == v.Self || l.OfThisNode() {
+		if w.keeper == v.Self || l.OfThisNode() || w.overwritten(l.Object()) {
 			w.record(api.Event{Kind: api.EventProtection, Subject: l.Name, Text: l.Text})
 		}
 	}
+}
+
+// overwritten reports whether this node's change of an object has lost to a concurrent one.
+func (h *History) overwritten(o state.Object) bool {
+	return slices.ContainsFunc(h.Store.Snapshot().Losses(h.Now()), func(l state.Loss) bool {
+		return l.Loser.Version.Node == h.Self && l.ID.Object() == o
+	})
 }

@@ -57,3 +57,19 @@ func TestLapses(t *testing.T) {
 		})
 	}
 }
+
+func TestAuthorRecordsAnOverwrittenProtection(t *testing.T) {
+	private := &spec.IngressRoute{Host: "a.example", Path: "/", Service: "web.apps", Private: true}
+	public := &spec.IngressRoute{Host: "a.example", Path: "/", Service: "web.apps"}
+	view := func(r *spec.IngressRoute) *state.View {
+		return state.NewView(state.View{Self: "a", Ingress: []*spec.IngressRoute{r}}, nil, nil)
+	}
+	for author, want := range map[bool][]string{true: {"ingress a.example: no longer protected by private"}, false: nil} {
+		var got []api.Event
+		w := newWatcher(func(e api.Event) { got = append(got, e) })
+		w.keeper = "b"
+		w.overwritten = func(o state.Object) bool { return author && o == "ingress a.example" }
+		w.compare(view(private), view(public))
+		wantTexts(t, got, want...)
+	}
+}

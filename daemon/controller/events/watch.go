@@ -29,10 +29,13 @@ type watcher struct {
 	down   map[string]map[string]bool
 	faults map[string]map[string]int // for how many looks a failure has lasted, by part and code
 	lapses *lapses
+	// overwritten is History.overwritten.
+	overwritten func(state.Object) bool
 }
 
 func newWatcher(record func(api.Event)) *watcher {
-	return &watcher{record: record, down: map[string]map[string]bool{}, lapses: newLapses()}
+	return &watcher{record: record, down: map[string]map[string]bool{}, lapses: newLapses(),
+		overwritten: func(state.Object) bool { return false }}
 }
 
 // Run records what happens to nodes, services, backends and this node's status until ctx ends.
@@ -44,6 +47,7 @@ func (h *History) Run(ctx context.Context) error {
 	defer feed.Close()
 	status, minute := reconcile.Beat(statusEvery), reconcile.Beat(period)
 	w, missing := newWatcher(h.Record), map[state.NodeID]missed{}
+	w.overwritten = h.overwritten
 	var old *state.View
 	var changed <-chan struct{}
 	var pause <-chan time.Time
