@@ -21,10 +21,17 @@ func Protections[T any](t *T, settings []Setting[T]) (names []string) {
 	return names
 }
 
+// Closes reports whether the policy isolates a direction, and has no rule that allows everything there.
+func (p *Policy) Closes(d Direction) bool {
+	rules, isolates := p.Rules(d)
+	allowsAll := func(r PolicyRule) bool { return len(r.Peers)+len(r.Ports)+len(r.NamedPorts) == 0 }
+	return isolates && !slices.ContainsFunc(rules, allowsAll)
+}
+
 // Protections returns the directions that the policy closes.
 func (p *Policy) Protections() (names []string) {
 	for _, d := range Directions {
-		if _, isolates := p.Rules(d); isolates {
+		if p.Closes(d) {
 			names = append(names, d.String())
 		}
 	}

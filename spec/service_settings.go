@@ -54,7 +54,7 @@ var ServiceSettings = []Setting[Service]{
 		Lines: func(s *Service) []Directive { return linesOf(s.Explicit, Backend.words) }},
 	One("external", "NAME", "name outside the cluster that this one stands for (CNAME)",
 		func(s *Service) *string { return &s.External }, word.Domain).WithTypos(word.HostTypo),
-	{Name: "nodeport", Args: "[PORT...]", Help: "node ports of the ports in their order (none or auto: allocate them)",
+	{Name: "nodeport", Args: "[PORT...]", Help: "node ports of the ports in their order (auto: allocate them)",
 		Set:   func(s *Service, args []string) error { return s.setNodePorts(args) },
 		Lines: func(s *Service) []Directive { return lineIf(s.NodePorts) }},
 	Prefixes("nodeport_addresses", "host addresses on which node ports listen (default: all but loopback)",

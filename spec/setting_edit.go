@@ -82,6 +82,10 @@ func (r *IngressRoute) Edited(e Edit) (IngressRoute, error) {
 	if _, given := e.Set["public"]; given {
 		old.Private = false
 	}
+	if slices.Contains(e.Drop, "forward-auth") { // they need it
+		old.AuthHeaders = nil
+		old.AuthLogin = ""
+	}
 	next := IngressRoute{Host: r.Host, Name: r.Name, Path: r.Path, Exact: r.Exact,
 		Service: r.Service, Port: r.Port, PortName: r.PortName}
 	err := ApplyEdit(&next, &old, e, IngressSettings)

@@ -37,7 +37,7 @@ owner is the file's absolute path. A line 'owner NAME' sets a name instead, so t
 the file can move.
 
 A protection that is removed from the file ends, and the output marks that. One that
-labels or a later command have added needs --drop.`,
+labels, a command or another file have added needs --drop.`,
 		Example: `  nodectl apply -f shop.conf --dry-run
   nodectl apply -f shop.conf --prune`,
 	}))

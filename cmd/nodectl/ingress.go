@@ -207,10 +207,14 @@ func ingressTable(w io.Writer, list []api.IngressRoute) {
 
 // accessText is public, private, or what restricts the route.
 func accessText(r *api.IngressRoute) string {
-	if r.Access != api.AccessRestricted {
+	if len(r.Restrictions) == 0 {
 		return r.Access
 	}
-	return r.Access + " by " + strings.Join(r.Restrictions, ", ")
+	text := api.AccessRestricted + " by " + strings.Join(r.Restrictions, ", ")
+	if r.Access == api.AccessPrivate {
+		return r.Access + ", " + text
+	}
+	return text
 }
 
 func (c *cli) ingressShowCmd() *cobra.Command {

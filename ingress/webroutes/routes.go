@@ -117,6 +117,9 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRoute, error) {
 	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		ops, err := c.AddOps(sn, &r)
+		if err == nil {
+			err = checkPassThrough(sn.View(), &r)
+		}
 		if err == nil && !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: r.Key()}) {
 			err = declared(sn, r.Key(), "change", spec.FromLabel)
 		}
@@ -126,6 +129,20 @@ func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRout
 		return nil, err
 	}
 	return c.stored(ctx, &r)
+}
+
+// checkPassThrough refuses the route of a command if it would conflict with another: see state.BypassedBy.
+func checkPassThrough(v *state.View, r *spec.IngressRoute) error {
+	passing, protected := r, state.BypassedBy(r, v.Ingress)
+	for i := 0; protected == nil && i < len(v.Ingress); i++ {
+		passing = v.Ingress[i]
+		protected = state.BypassedBy(passing, []*spec.IngressRoute{r})
+	}
+	if protected == nil {
+		return nil
+	}
+	return api.Errorf(api.CodeExists, "ingress %s has pass_through, which would skip the protections of %s: remove one of the two",
+		passing.Key(), protected.Key())
 }
 
 // stored follows the write of a command, and returns its response.
@@ -166,7 +183,7 @@ func (c *Routes) Added(ctx context.Context, r *spec.IngressRoute) error {
 // declared refuses to touch a route that a node declares in one of some sources.
 func declared(sn *state.Snapshot, key, do string, sources ...string) error {
 	for rec, r := range state.Find[spec.IngressRoute](sn, state.ByKey(key)) {
-		if rec.ID.Class != state.Cluster && slices.Contains(sources, r.Source) {
+		if controller.DeclaresItself(sn, &rec) && slices.Contains(sources, r.Source) {
 			return controller.DeclaredBy(sn, &rec, r.Source, "ingress "+key, do)
 		}
 	}

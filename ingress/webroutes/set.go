@@ -1,6 +1,7 @@
 package webroutes
 
 import (
+	"cmp"
 	"context"
 
 	"nodenet/api"
@@ -16,7 +17,8 @@ func (c *Routes) Set(ctx context.Context, q api.IngressEdit) (*api.IngressRoute,
 		if next, err = edited(sn, q); err != nil {
 			return nil, err
 		}
-		return c.AddOps(sn, &next)
+		ops, err := c.AddOps(sn, &next)
+		return ops, cmp.Or(err, checkPassThrough(sn.View(), &next))
 	})
 	if err != nil {
 		return nil, err

@@ -135,10 +135,7 @@ func policyLapses(before, after *state.View) (all []Lapse) {
 const maxListed = 3
 
 // closes reports whether a stored policy isolates a direction. That of a label only narrows what those allow.
-func closes(p *spec.Policy, d spec.Direction) bool {
-	_, isolates := p.Rules(d)
-	return isolates && p.Source != spec.FromLabel
-}
+func closes(p *spec.Policy, d spec.Direction) bool { return p.Closes(d) && p.Source != spec.FromLabel }
 
 // includes reports whether a policy selects all workloads that another one can.
 func includes(p, other *spec.Policy) bool {

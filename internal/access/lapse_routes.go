@@ -96,11 +96,12 @@ func hostsFor(host string) []string {
 	return slices.Compact([]string{host, "*." + parent, ""})
 }
 
-// find returns the route for a request, or nil. The ingress chooses alike.
-func (t routeTable) find(host, path string) (found *spec.IngressRoute) {
+// find returns the route for a request, or nil. The ingress chooses alike. The route with the key except does not count.
+func (t routeTable) find(host, path, except string) (found *spec.IngressRoute) {
 	for _, name := range hostsFor(host) {
 		for _, r := range t[name] {
-			if r.Covers(path) && (found == nil || len(r.Path) > len(found.Path) || r.Exact && r.Path == found.Path) {
+			better := found == nil || len(r.Path) > len(found.Path) || r.Exact && r.Path == found.Path
+			if better && r.Covers(path) && r.Key() != except {
 				found = r
 			}
 		}
@@ -125,11 +126,11 @@ func (t routeTable) sharing(r *spec.IngressRoute, own routeTable) (routes []*spe
 		}
 	}
 	for _, path := range paths {
-		other := t.find(r.Host, path)
-		if other == nil || other.Key() == r.Key() || other.Service != r.Service || r.Service == "" {
+		other := t.find(r.Host, path, r.Key())
+		if other == nil || other.Service != r.Service || r.Service == "" {
 			continue
 		}
-		rival := cmp.Or(own.find(r.Host, path), r)
+		rival := cmp.Or(own.find(r.Host, path, ""), r)
 		gets := rival == r || r.Conditional() && (rival.Host != r.Host || len(rival.Path) <= len(r.Path))
 		if gets && !slices.Contains(routes, other) {
 			routes = append(routes, other)

@@ -10,6 +10,12 @@ import (
 	"nodenet/spec"
 )
 
+// DeclaresItself reports whether a record is of a member or of Kubernetes. Those of a former member stay for a while,
+// and do not count.
+func DeclaresItself(sn *state.Snapshot, rec *state.Record) bool {
+	return rec.ID.Class == state.Mirrored || rec.ID.Class == state.Owner && sn.View().NodeByID(rec.ID.Owner) != nil
+}
+
 // DeclaredBy is the error for something that a node declares itself, so that no command can
 // change it. source is that of its record, what names it, and do is the command's verb.
 func DeclaredBy(sn *state.Snapshot, rec *state.Record, source, what, do string) error {

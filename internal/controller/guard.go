@@ -48,7 +48,7 @@ const maxLapses = 5
 
 // Refusal returns the error for the lapses that a request does not name, or nil.
 func Refusal(ctx context.Context, lapses []access.Lapse) error {
-	var named, missing, texts []string
+	var named, needed, texts []string
 	for _, name := range api.Drops(ctx) {
 		named = append(named, spec.FlagName(name))
 	}
@@ -58,20 +58,19 @@ func Refusal(ctx context.Context, lapses []access.Lapse) error {
 		for _, name := range spec.Lacking(l.Settings, l.Stated) {
 			flags = append(flags, spec.FlagName(name))
 		}
-		flags = spec.Lacking(flags, named)
-		if len(flags) == 0 {
+		needed = append(needed, spec.Lacking(flags, needed)...)
+		if len(spec.Lacking(flags, named)) == 0 {
 			continue
 		}
-		missing = append(missing, spec.Lacking(flags, missing)...)
 		texts = append(texts, l.Text)
 		hasSet := l.Kind == config.Ingress.Word || l.Kind == config.Services.Word
-		if len(lapses) == 1 && hasSet && l.Source == spec.FromCommand {
+		if len(lapses) == 1 && hasSet && (l.Source == spec.FromCommand || l.Source == spec.FromKept) {
 			fix += " (`nodectl " + l.Kind + " set` changes a single setting)"
 		}
 	}
-	if len(missing) == 0 {
+	if len(texts) == 0 {
 		return nil
 	}
 	return api.Errorf(api.CodeProtected, "this would widen access (%s): %s, or confirm its loss with --drop %s",
-		word.List(texts, maxLapses), fix, strings.Join(missing, ","))
+		word.List(texts, maxLapses), fix, strings.Join(needed, ","))
 }

@@ -35,6 +35,14 @@ func (d *derivation) ingressStep() {
 		}
 		return i >= 0
 	})
+	list = slices.DeleteFunc(list, func(r *spec.IngressRoute) bool {
+		protected := BypassedBy(r, d.routes.list)
+		if protected != nil {
+			conflicts = append(conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + protected.Key(), Loser: "pass_through",
+				Detail: "pass_through would skip the protections of that route: remove one of the two"})
+		}
+		return protected != nil
+	})
 	list = withoutTakeovers(list) // the watcher reports them
 	list, displaced := d.withWebUI(list)
 	conflicts = append(conflicts, displaced...)
@@ -103,4 +111,23 @@ func (s *ServiceView) TargetOf(r *spec.IngressRoute) (func(*BackendOf) uint16, b
 		}, true
 	}
 	return func(*BackendOf) uint16 { return r.Port }, len(s.Ports) == 0 && r.Port != 0
+}
+
+// BypassedBy returns the first of some routes whose protections a route with pass_through would skip, or nil. The
+// service would get that route's paths undecrypted.
+func BypassedBy(r *spec.IngressRoute, routes []*spec.IngressRoute) *spec.IngressRoute {
+	if !r.PassThrough || r.Source == spec.FromKubernetes {
+		return nil
+	}
+	own := spec.Protections(r, spec.IngressSettings)
+	for _, other := range routes {
+		counts := other.Source != spec.FromLabel || r.Source == spec.FromLabel
+		if other.Host != r.Host || other.Service != r.Service || other.Key() == r.Key() || !counts {
+			continue
+		}
+		if len(spec.Lacking(spec.Protections(other, spec.IngressSettings), own)) > 0 {
+			return other
+		}
+	}
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/harness/bubble"
@@ -49,6 +50,8 @@ var replacements = map[string]struct{ before, after, drop string }{
 	"vouched header": {block("ingress a.example web", "forward_auth sso/auth", "auth_header X-User"),
 		block("ingress a.example web", "forward_auth sso/auth"), "auth-header"},
 	"path below a password":  {block("ingress a.example web", password), "ingress a.example/upload web\n", "user"},
+	"corrected service":      {block("ingress a.example web", password) + "ingress a.example/up wbe\n", "ingress a.example/up web\n", "user"},
+	"rule for everyone":      {block("policy db", "deny ingress"), block("policy db", "ingress"), "ingress"},
 	"name below a wildcard":  {block("ingress *.a.example/admin web", password), "ingress b.a.example web\n", "user"},
 	"name beside all names":  {block("ingress /admin web", password), "ingress a.example web\n", "user"},
 	"condition beside login": {block("ingress a.example web", password), block("ingress a.example@img web", "match_path png$"), "user"},
@@ -147,6 +150,8 @@ func TestFileLacksProtectionOfOthers(t *testing.T) {
 			c.apply("f", "", open1, "add ingress a.example")
 			c.must(c.add(t.Context(), block("ingress a.example web", password)))
 		},
+		"earlier command": func(c *cluster) { c.must(c.add(t.Context(), block("ingress a.example web", password))) },
+		"other file":      func(c *cluster) { c.apply("g", "", block("ingress a.example web", password), "add ingress a.example") },
 		"label": func(c *cluster) {
 			r := c.request("", "", block("ingress a.example web", password)).Objects.Ingress[0]
 			r.Source = spec.FromLabel
@@ -225,11 +230,13 @@ func TestSet(t *testing.T) {
 		edit         spec.Edit
 		err          string
 	}{
-		"flag":            {head: "ingress", before: route, edit: set("compress", "true"), want: append(route[:3:3], "compress")},
-		"list":            {head: "ingress", before: route, edit: set("client", "10.0.0.0/8"), want: with(route, 2, "client 10.0.0.0/8")},
-		"public":          {head: "ingress", before: route, edit: set("public", "true"), want: with(route, 0, "public")},
-		"flag off":        {head: "ingress", before: route, edit: set("private", "false"), want: route[1:]},
-		"drop":            {head: "ingress", before: route, edit: drop("client"), want: route[:2]},
+		"flag":     {head: "ingress", before: route, edit: set("compress", "true"), want: append(route[:3:3], "compress")},
+		"list":     {head: "ingress", before: route, edit: set("client", "10.0.0.0/8"), want: with(route, 2, "client 10.0.0.0/8")},
+		"public":   {head: "ingress", before: route, edit: set("public", "true"), want: with(route, 0, "public")},
+		"flag off": {head: "ingress", before: route, edit: set("private", "false"), want: route[1:]},
+		"drop":     {head: "ingress", before: route, edit: drop("client"), want: route[:2]},
+		"login": {head: "ingress", before: []string{"log", "forward_auth sso/auth", "auth_header X-User", "auth_login /in"},
+			edit: drop("forward-auth"), want: []string{"log"}},
 		"typo":            {head: "ingress", before: route, edit: drop("usr"), err: "did you mean user"},
 		"bad value":       {head: "ingress", before: route, edit: set("timeout", "x"), err: "timeout"},
 		"port":            {head: "service", before: service, edit: set("port", "80:8080"), want: with(service, 0, "port 80:8080 nodeport 30080")},
@@ -262,5 +269,37 @@ func TestSet(t *testing.T) {
 				t.Errorf("got\n%s\nwant\n%s", got, want)
 			}
 		})
+	}
+}
+
+func TestPassThroughSkipsNoProtection(t *testing.T) {
+	admin, passing := block("ingress a.example/admin web", password), block("ingress a.example web", "pass_through")
+	for _, order := range [][2]string{{admin, passing}, {passing, admin}} {
+		c := open(t)
+		c.must(c.add(t.Context(), order[0]))
+		if err := c.add(t.Context(), order[1]); fake.Code(err) != api.CodeExists {
+			t.Errorf("the second command: %v", err)
+		}
+		_, err := c.Apply(t.Context(), c.request("", "", order[1]))
+		c.must(err)
+		if v := c.View(); len(v.Ingress) != 1 || v.Ingress[0].PassThrough || len(v.Conflicts) != 1 {
+			t.Errorf("after a file: %d routes, conflicts %+v", len(v.Ingress), v.Conflicts)
+		}
+	}
+}
+
+func TestFormerMemberLocksNothing(t *testing.T) {
+	c := open(t)
+	texts := []string{block("ingress a.example web", password), svc("web", "nodeport 30080", "source 192.0.2.0/24"), denial}
+	cfg, err := config.Parse("", strings.NewReader(strings.Join(texts, "")), config.Env{Hostname: "node2"})
+	c.must(err)
+	id := c.Peer(state.Node{Name: "node2", Advertise: netip.MustParseAddr("192.0.2.9")}, cfg)
+	if err := c.add(t.Context(), texts[0]); fake.Code(err) != api.CodeReadOnly {
+		t.Fatalf("while it is a member: %v", err)
+	}
+	c.Put(state.Put(state.Cluster, state.KindForgotten, string(id),
+		state.Forgotten{By: c.Env.Self, At: 1, Epoch: c.Store.Snapshot().EpochOf(id), Name: "node2"}))
+	for _, text := range texts {
+		c.must(c.add(t.Context(), text))
 	}
 }

@@ -16,7 +16,7 @@ func (p *plan) refusal(ctx context.Context) error {
 		return controller.Refusal(ctx, p.lapses)
 	}
 	if err := controller.Refusal(ctx, slices.DeleteFunc(slices.Clone(p.lapses), p.asksFor)); err != nil {
-		return fmt.Errorf("the file lacks a protection from labels or a later command, and %w", err)
+		return fmt.Errorf("the file lacks a protection that it did not add, and %w", err)
 	}
 	return nil
 }
@@ -24,13 +24,12 @@ func (p *plan) refusal(ctx context.Context) error {
 // asksFor reports whether the file is the cause of a lapse. It is not if the protection was never the file's to remove.
 func (p *plan) asksFor(l access.Lapse) bool {
 	r := refTo(l.Object())
-	m, marked := p.marks[r]
-	changedSince := marked && m.Owner == p.q.Owner && !m.current
 	switch {
 	case p.pruned[r]:
 		return true
 	case l.Source == "":
 		return p.wanted[r]
 	}
-	return p.wanted[r] && l.Source == spec.FromCommand && !changedSince
+	stored := l.Source == spec.FromCommand || l.Source == spec.FromKept
+	return p.wanted[r] && stored && p.owner(r) == p.q.Owner
 }

@@ -37,7 +37,7 @@ func TestNodefileOverrides(t *testing.T) {
 	const pods = "network pods 10.244.0.0/16\n"
 	for _, tt := range []struct{ object, file, nodefile string }{
 		{"service db.default", svc("db", "backend 192.0.2.1"), svc("db", "backend 192.0.2.2")},
-		{"policy db.default", "policy db {\ndeny ingress\n}\n", "policy db {\ningress\n}\n"},
+		{"policy db.default", "policy db {\ndeny ingress\n}\n", "policy db {\ningress {\nport 80\n}\n}\n"},
 		{"ingress a.example", "ingress a.example a\n", "ingress a.example b\n"},
 		{"network a", "network a 10.60.0.0/16\n", pods + "network a 10.60.0.0/16 {\nmasquerade\n}\n"},
 		{"network a", "network a 10.60.0.0/16\n", pods + "network b 10.60.0.0/20\n"},

@@ -84,7 +84,7 @@ func (c *Policies) Warnings(v *state.View, list []spec.Policy) (all []string) {
 // inNodefile refuses to touch a policy that a node's file or Kubernetes declares.
 func (c *Policies) inNodefile(sn *state.Snapshot, key, name, do string) error {
 	for rec, o := range state.Find[spec.Policy](sn, state.ByKey(key)) {
-		if rec.ID.Class != state.Cluster {
+		if controller.DeclaresItself(sn, &rec) {
 			return controller.DeclaredBy(sn, &rec, o.Source, "policy "+name, do)
 		}
 	}

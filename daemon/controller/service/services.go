@@ -241,7 +241,7 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	for rec, o := range state.FindClaims[spec.Service](sn, terms...) {
 		if rec.ID.Key == key {
 			// A stored service counts before labels. Plan has stored it by now, so no label blocks a file.
-			if rec.ID.Class == state.Mirrored || rec.ID.Class == state.Owner && (o.Source != spec.FromLabel || !sn.Has(serviceID(key))) {
+			if controller.DeclaresItself(sn, &rec) && (o.Source != spec.FromLabel || !sn.Has(serviceID(key))) {
 				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
 			}
 			continue
@@ -318,7 +318,9 @@ func storedKey(sn *state.Snapshot, name, do string) (string, error) {
 		return key, nil
 	}
 	for rec, o := range state.Find[spec.Service](sn, state.ByKey(key)) {
-		return "", controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), do)
+		if controller.DeclaresItself(sn, &rec) {
+			return "", controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), do)
+		}
 	}
 	return "", api.Errorf(api.CodeNotFound, "no service %s", name)
 }

@@ -135,7 +135,7 @@ func TestForgetRefusesALoss(t *testing.T) {
 	env.Put(declaredBy(t, spec.FromCommand, otherPolicy+openAdmin+openService)...)
 	for _, q := range []api.ForgetRequest{{}, {Evict: true}} {
 		_, err := forget(t, sp, q, "private")
-		if fake.Code(err) != api.CodeProtected || !strings.HasSuffix(err.Error(), "--drop ingress,source") {
+		if fake.Code(err) != api.CodeProtected || !strings.HasSuffix(err.Error(), "--drop ingress,source,private") {
 			t.Errorf("%+v: %v", q, err)
 		}
 	}
