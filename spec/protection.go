@@ -21,6 +21,17 @@ func Protections[T any](t *T, settings []Setting[T]) (names []string) {
 	return names
 }
 
+// ProtectionsLost returns the directives that keep clients out of a route, and that its replacement lacks. One with
+// `public` states the end of `private`, so that does not count.
+func (r *IngressRoute) ProtectionsLost(next *IngressRoute) []string {
+	was := *r
+	was.Private = r.Private && !next.Public
+	if !next.Authenticated() { // they go with forward_auth
+		was.AuthHeaders = nil
+	}
+	return Lacking(Protections(&was, IngressSettings), Protections(next, IngressSettings))
+}
+
 // Closes reports whether the policy isolates a direction, and has no rule that allows everything there.
 func (p *Policy) Closes(d Direction) bool {
 	rules, isolates := p.Rules(d)

@@ -35,10 +35,8 @@ func routeLapse(v *state.View, was, now *spec.IngressRoute, key, source, how str
 func routeLoses(v *state.View, was, next spec.IngressRoute) []string {
 	was.Private = v.Trust.Private(&was)
 	next.Private = v.Trust.Private(&next)
-	if !next.Authenticated() { // they go with forward_auth
-		was.AuthHeaders = nil
-	}
-	return lost(&was, &next, spec.IngressSettings)
+	next.Public = false // the caller knows whether anybody has stated it
+	return was.ProtectionsLost(&next)
 }
 
 // routeLapses compares each changed route with its former self. It also follows the requests that move to another route
