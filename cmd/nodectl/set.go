@@ -74,7 +74,7 @@ func (c *cli) serviceSetCmd() *cobra.Command {
 A flag replaces all values of its setting: --port names all ports, and --check the whole
 check. --drop removes a setting.`,
 		Example: `  nodectl service set web.apps --check tcp
-  nodectl service set web.apps --source 192.168.1.0/24 --drop affinity`,
+  nodectl service set web.apps --affinity 10m --drop check`,
 	})
 	read := editFlags(cmd, spec.ServiceSettings)
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (api.Service, error) {

@@ -58,8 +58,8 @@ var settings = []setting{
 		after: `for w in red web1.apps router; do nodectl detach $w; ip netns del ${w%.*}; done
 			nodectl detach db; kill $(cat pid)`},
 	{command: "service add", after: "nodectl service ls", shows: `db\.default +10\.103\.132\.104 +fd00:`},
-	{command: "service set", after: "nodectl service show web.apps; nodectl service set web.apps --drop source,check",
-		shows: `source +192\.168\.1\.0/24`},
+	{command: "service set", after: "nodectl service show web.apps; nodectl service set web.apps --drop affinity",
+		shows: `affinity +10m`},
 	{command: "service backend add", before: "nodectl service add db.apps --port 3306 --select app=db", shows: `db\.apps`},
 	{command: "service weight", shows: `fd00:10:244::\S+ .* web-1 .* 99 `},
 	{command: "service drain", shows: "no connections left"},

@@ -138,7 +138,10 @@ func (d draw) declare(kind string) write {
 		ports := pick(d.Rand, []string{"port 7000/tcp"}, []string{"port 7000/tcp", "nodeport"},
 			[]string{fixedNodePort})
 		backends := pick(d.Rand, "backend "+d.server(), "select app="+app(d.IntN(slots)))
-		return put(o, slices.Concat(ports, []string{backends}, d.perhaps(serviceAllowlist))...)
+		if allowlist := d.perhaps(serviceAllowlist); strings.Contains(strings.Join(ports, " "), "nodeport") {
+			ports = append(ports, allowlist...)
+		}
+		return put(o, append(ports, backends)...)
 	case "name":
 		return put(o, "A "+d.server())
 	case "policy":

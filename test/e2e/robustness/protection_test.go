@@ -106,7 +106,7 @@ func (d draw) set() operation {
 		w.opens = true
 	}
 	w.edits = true
-	return d.op(o.name+flags, w).unless(portTaken + "|" + missing)
+	return d.op(o.name+flags, w).unless(portTaken + "|" + missing + "|source is for external clients")
 }
 
 // withEditsResolved replaces each write of `set` by the whole objects that it may have written: its node may have had
