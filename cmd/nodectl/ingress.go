@@ -112,17 +112,18 @@ the one without a name, in the order of their names.`,
 		if err := read(&r); err != nil {
 			return out, err
 		}
-		before, _ := api.Get[[]api.IngressRoute](ctx, d, api.PathIngress) // only for the warning
-		if out, err = add[api.IngressRoute](ctx, c, d, api.PathIngress, "ROUTE", r.Key(), r); err != nil {
+		before, _ := api.Get[[]api.IngressRoute](ctx, d, api.PathIngress) // only for the messages
+		if out, err = api.Post[api.IngressRoute](ctx, d, api.PathIngress, r); err != nil {
 			return out, err
 		}
-		c.warnOfPrivateClients(&out)
-		for _, was := range before {
-			if was.Key() == r.Key() && was.HasSecret() && r.Certificate == "" {
+		if i := slices.IndexFunc(before, func(was api.IngressRoute) bool { return was.Key() == r.Key() }); i >= 0 {
+			row(c.err, "replaced route "+r.Key())
+			if before[i].HasSecret() && r.Certificate == "" {
 				row(c.err, "warning: route "+r.Key()+" no longer has the certificate of its Secret: "+
 					"repeat the command with --certificate, unless clients trust the cluster's CA")
 			}
 		}
+		c.warnOfPrivateClients(&out)
 		return out, nil
 	}, one(ingressTable))
 }
