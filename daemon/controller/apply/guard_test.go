@@ -298,7 +298,7 @@ func TestFormerMemberLocksNothing(t *testing.T) {
 		t.Fatalf("while it is a member: %v", err)
 	}
 	c.Put(state.Put(state.Cluster, state.KindForgotten, string(id),
-		state.Forgotten{By: c.Env.Self, At: 1, Epoch: c.Store.Snapshot().EpochOf(id), Name: "node2"}))
+		state.Forgotten{By: c.Self, At: 1, Epoch: c.Store.Snapshot().EpochOf(id), Name: "node2"}))
 	for _, text := range texts {
 		c.must(c.add(t.Context(), text))
 	}
