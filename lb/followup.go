@@ -5,9 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"time"
-
-	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
 // replyGrace is how long a backend that was taken out may still reply. Acting at once would lose replies in flight.
@@ -16,8 +13,9 @@ const replyGrace = 2 * time.Second
 // followUp is what remains to do replyGrace after a change.
 type followUp struct {
 	due     time.Time
-	moved   []Target // see staleFlows
-	prompts []func() // see LB.end
+	moved   []Target       // see staleFlows
+	prompts []func()       // see LB.end
+	vacated []netip.Prefix // see LB.recheckVacated
 }
 
 // followUp frees the clients that still wait for a backend that was taken out. Those of ended flows are reset. Flows
@@ -28,6 +26,7 @@ func (b *LB) followUp(l *Local) time.Duration {
 		for _, prompt := range b.followUps[0].prompts {
 			prompt()
 		}
+		b.cutVacated(b.followUps[0].vacated, b.judged)
 		for _, k := range b.followUps[0].moved {
 			if b.unbalanced == nil {
 				b.unbalanced = map[Target]bool{}
@@ -48,26 +47,6 @@ func (b *LB) followUp(l *Local) time.Duration {
 	}
 	next := max(time.Until(b.followUps[0].due), replyGrace/4) // close changes share a reading of the flows
 	return min(cmp.Or(again, next), next)
-}
-
-// unrouted reports whether an address of a routed network belongs to no node, as after its node has left. A packet to
-// it would take the host's default route.
-func unrouted(v *state.View, a netip.Addr) bool {
-	at := slices.IndexFunc(v.Networks, func(n state.NetworkView) bool {
-		return !n.Local() && !n.Segment() && !n.AddressesOnly && spec.Within(a, n.Ranges())
-	})
-	if at < 0 || v.WorkloadAt(a) != nil {
-		return false
-	}
-	n := &v.Networks[at]
-	for i := range v.Nodes {
-		for _, b := range v.Nodes[i].Blocks {
-			if b.Network == n.Name && (b.Prefix.Contains(a) || b.Twin(&n.Network).Contains(a)) {
-				return false
-			}
-		}
-	}
-	return true
 }
 
 // rebalance deletes the unanswered flows to the backends that some ports no longer choose.

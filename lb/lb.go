@@ -448,6 +448,7 @@ func (b *LB) apply(want *desired) error {
 func (b *LB) recheckFlows(want *desired, now *index) {
 	b.recheck(b.judged, now, b.missedPolicies(want) || b.lapsed)
 	b.recheckDevices(b.judged, want.v)
+	b.recheckVacated(b.judged, want.v)
 	b.lapsed = false
 	b.judged = want.v
 }
