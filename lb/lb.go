@@ -65,6 +65,8 @@ type Options struct {
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: no metrics
 	Part      *supervise.Part       // starts the loop again after a panic; nil: none does
+	// Abort ends the connections of the host itself to some peers. Nil: they are left alone.
+	Abort func(gone func(peer netip.Addr) bool) error
 	// Moved is called when the workload behind a port sends from another MAC or address than
 	// its own. Nil: it is not called.
 	Moved func(hostIf string)

@@ -12,8 +12,8 @@ import (
 // A removed node's blocks lose their routes. The chains of unassigned.go judge only new flows, so the open ones
 // would take the host's default route.
 
-// recheckVacated deletes the flows of the blocks that were given up between two views. It does so again later, since
-// the overlay removes its routes at its own pace.
+// recheckVacated ends the flows of the blocks that were given up between two views. The overlay removes the routes
+// afterwards. A node that still runs can revive a flow until then, so the flows are deleted again later.
 func (b *LB) recheckVacated(was, now *state.View) {
 	if b.opt.Flows == nil || was == nil {
 		return
@@ -24,6 +24,11 @@ func (b *LB) recheckVacated(was, now *state.View) {
 	vacated := vacatedBlocks(was, now)
 	if len(vacated) == 0 {
 		return
+	}
+	if b.opt.Abort != nil {
+		if err := b.opt.Abort(goneFrom(vacated, now)); err != nil {
+			b.log.Warn("the host's connections to removed nodes not ended", "err", err)
+		}
 	}
 	b.cutVacated(vacated, now)
 	b.followUps = append(b.followUps, followUp{due: time.Now().Add(replyGrace), vacated: vacated})
@@ -49,7 +54,7 @@ func (b *LB) cutVacated(blocks []netip.Prefix, v *state.View) {
 	if len(blocks) == 0 {
 		return
 	}
-	gone := func(a netip.Addr) bool { return spec.Within(a, blocks) && unrouted(v, a) }
+	gone := goneFrom(blocks, v)
 	n, err := b.opt.Flows.Cut(nil, func(_ uint8, src, dst, target netip.AddrPort) bool {
 		return gone(src.Addr()) || dst == target && gone(target.Addr())
 	})
@@ -59,6 +64,11 @@ func (b *LB) cutVacated(blocks []netip.Prefix, v *state.View) {
 	if n > 0 || err != nil {
 		b.forgetShortcuts()
 	}
+}
+
+// goneFrom selects the addresses of some blocks that no other node has taken.
+func goneFrom(blocks []netip.Prefix, v *state.View) func(netip.Addr) bool {
+	return func(a netip.Addr) bool { return spec.Within(a, blocks) && unrouted(v, a) }
 }
 
 // unrouted reports whether an address of a routed network belongs to no node, as after its node has left. A packet to

@@ -84,3 +84,26 @@ func (o *Overlay) awaitGateFor(ctx context.Context, network string) error {
 	}
 	return nil
 }
+
+// awaitFlows keeps the routes that a plan drops until their flows have ended, which would else take the default route.
+func (o *Overlay) awaitFlows(ctx context.Context, p *Plan) {
+	o.mu.Lock()
+	was := o.tried
+	o.mu.Unlock()
+	if o.flowsEnded == nil || was == nil {
+		return
+	}
+	changed, _ := differences(was.Routes, p.Routes, compareRoutes)
+	dropped := func(r Route) bool {
+		_, kept := slices.BinarySearchFunc(p.Routes, r, compareRoutes)
+		return r.Node != "" && !kept
+	}
+	if !slices.ContainsFunc(changed, dropped) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, gateWait)
+	defer cancel()
+	if err := o.flowsEnded(ctx, p.Rev); err != nil {
+		o.log.Warn("routes of removed blocks go before their flows", "err", err)
+	}
+}

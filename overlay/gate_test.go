@@ -3,6 +3,7 @@ package overlay
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"testing"
@@ -152,5 +153,40 @@ func TestWayBackIsEncrypted(t *testing.T) {
 	}
 	if ways != 3 {
 		t.Errorf("%d ways back, want 3", ways)
+	}
+}
+
+// TestRoutesOutlastTheirFlows: a removed node's route goes after its flows. Other changes of a plan do not wait.
+func TestRoutesOutlastTheirFlows(t *testing.T) {
+	n := newNS(t, "node")
+	lan(t, map[string]*testNS{"192.0.2.1": n})
+	var o *Overlay
+	var during []string
+	n.do(func() (err error) {
+		o, err = New(Options{FlowsEnded: func(context.Context, uint64) error {
+			during = append(during, fmt.Sprint(n.snapshot()))
+			return nil
+		}})
+		return err
+	})
+	defer o.Close()
+	v := testView(spec.OverlayVXLAN, "10.244.1.0/24")
+	all := v.Nodes
+	apply := func(nodes []state.NodeView) string {
+		v.Rev++
+		v.Nodes = nodes
+		o.Set(Derive(v, testLocal()))
+		if err := o.loop.Pass(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprint(n.snapshot())
+	}
+	apply(all[:2])
+	before := apply(all)
+	if after := apply(all[:2]); after == before {
+		t.Fatal("the node's route has stayed")
+	}
+	if diff := cmp.Diff([]string{before}, during); diff != "" {
+		t.Errorf("the kernel at each wait (-want +got):\n%s", diff)
 	}
 }

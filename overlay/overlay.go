@@ -69,6 +69,9 @@ type Options struct {
 	// Gate returns once the packet filters of a revision, or with 0 of any, are in the kernel. Forwarding, links and
 	// attachments wait for them. Nil: they do not wait.
 	Gate func(ctx context.Context, rev uint64) error
+	// FlowsEnded returns once the flows of the blocks that a revision lacks have ended. Their routes stay until then.
+	// Nil: they go at once.
+	FlowsEnded func(ctx context.Context, rev uint64) error
 }
 
 // Overlay keeps the kernel equal to the newest Plan. It is safe for concurrent use.
@@ -83,6 +86,7 @@ type Overlay struct {
 	part        *supervise.Part
 	guard       func() error
 	gate        func(context.Context, uint64) error
+	flowsEnded  func(context.Context, uint64) error
 	ports       portLog
 	closer      func()
 	changedHost func()
@@ -130,6 +134,7 @@ func New(o Options) (*Overlay, error) {
 		part:        o.Part,
 		guard:       o.Guard,
 		gate:        o.Gate,
+		flowsEnded:  o.FlowsEnded,
 		sysctls:     sysctlsIn(o.StateDir),
 		ports:       portsIn(o.StateDir),
 		closer:      func() {},
@@ -208,6 +213,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 	if err != nil {
 		return 0, err
 	}
+	o.awaitFlows(ctx, p)
 	start := time.Now()
 	released := o.releaseUplinks(p)
 	ops, obs, ok := 0, Observed{}, false

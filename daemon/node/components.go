@@ -90,6 +90,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		OtherLink:  func(name string) { n.lb.LinkChanged(name); n.moves.Relinked() },
 		Namespaces: n.namespaces,
 		Gate:       func(ctx context.Context, rev uint64) error { return n.lb.WaitFilters(ctx, rev) },
+		FlowsEnded: func(ctx context.Context, rev uint64) error { return n.lb.WaitTried(ctx, rev) },
 	})
 	if err != nil {
 		return err
@@ -98,7 +99,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		return err
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
-		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{},
+		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{}, Abort: sockets.Abort,
 		Cache: flowcache.Options{Conntrack: conntrack.Table{}, FastTunnel: n.Config.Node.FastTunnel,
 			Marker: cacheMarker(n.Config.Node.Socket)},
 		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },

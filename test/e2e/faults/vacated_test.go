@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -10,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
 	"nodenet/test/harness/scenario"
 )
@@ -24,7 +26,8 @@ func TestOpenFlowsOfRemovedNodeStayInside(t *testing.T) {
 			start(t, s, "node1", "node2")
 			stays, goes := s.Workload(1, "stays", ""), s.Workload(2, "goes", "")
 			converged(t, s)
-			var open []net.Conn
+			goes.Echo(80)
+			var open, ofHost []net.Conn
 			for i, pair := range [][2]string{{stays.Addr, goes.Addr}, {twinOf(stays), twinOf(goes)}} {
 				out, in := 5000+2*i, 5001+2*i
 				near, far := datagramPair(t, stays, goes, pair, out)
@@ -33,6 +36,7 @@ func TestOpenFlowsOfRemovedNodeStayInside(t *testing.T) {
 				near, far = datagramPair(t, stays, goes, pair, in)
 				exchange(t, far, near)
 				open = append(open, near)
+				ofHost = append(ofHost, connectFrom(t, s.Lab.Name()+"-node1", pair[1]), hostDatagrams(t, s, pair[1]))
 			}
 
 			kill(t, s, "node2", unix.SIGKILL)
@@ -48,10 +52,27 @@ func TestOpenFlowsOfRemovedNodeStayInside(t *testing.T) {
 				_, err := c.Write([]byte("private"))
 				must(t, err)
 			}
+			for _, c := range ofHost {
+				want := map[string]error{"tcp": unix.ECONNABORTED, "udp": unix.EDESTADDRREQ}[c.RemoteAddr().Network()]
+				if _, err := c.Write([]byte("private")); !errors.Is(err, want) {
+					t.Errorf("the host's connection to %s: %v, want %v", c.RemoteAddr(), err, want)
+				}
+			}
 			s.Run("node1", curlTo("192.168.1.50")) // the datagrams would have arrived before it
 			s.Want(site.Run("nft list table inet t"), "packets 0 ")
 		})
 	}
+}
+
+// hostDatagrams returns a connected socket of node1.
+func hostDatagrams(t *testing.T, s *scenario.Scenario, peer string) (c net.Conn) {
+	t.Helper()
+	must(t, netns.In("/run/netns/"+s.Lab.Name()+"-node1", func() (err error) {
+		c, err = new(net.Dialer).DialContext(t.Context(), "udp", net.JoinHostPort(peer, "5000"))
+		return err
+	}))
+	t.Cleanup(func() { _ = c.Close() })
+	return c
 }
 
 // twinOf returns a workload's address in fd00:244::/112.

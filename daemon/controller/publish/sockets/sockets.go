@@ -1,4 +1,4 @@
-// Package sockets lists the sockets of this host that wait for packets.
+// Package sockets lists the sockets of this host that wait for packets, and its connections.
 package sockets
 
 import (
@@ -68,6 +68,8 @@ const (
 	stateListen      = 10 // TCP_LISTEN
 	diagRequestLen   = 56 // struct inet_diag_req_v2
 	diagMessageLen   = 72 // struct inet_diag_msg
+
+	openStates = allStates &^ (1<<stateTimeWait | 1<<stateClose)
 )
 
 func (Kernel) Bound() ([]Socket, error) {
@@ -115,7 +117,7 @@ func dump(c *netlink.Conn, family, proto uint8, states uint32) ([]netlink.Messag
 
 // OpenTCP lists the TCP sockets of the calling thread's network namespace that listen, or may still carry data.
 func OpenTCP(yield func(local, peer netip.AddrPort)) error {
-	return eachTCP(allStates&^(1<<stateTimeWait|1<<stateClose), yield)
+	return eachTCP(openStates, yield)
 }
 
 // EstablishedTCP is OpenTCP for established connections.
@@ -129,7 +131,7 @@ func eachTCP(states uint32, yield func(local, peer netip.AddrPort)) error {
 		return fmt.Errorf("list TCP sockets: %w", err)
 	}
 	defer c.Close()
-	for family, size := range map[uint8]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		msgs, err := dump(c, family, unix.IPPROTO_TCP, states)
 		if err != nil {
 			return fmt.Errorf("list TCP sockets: %w", err)
@@ -137,12 +139,20 @@ func eachTCP(states uint32, yield func(local, peer netip.AddrPort)) error {
 		for _, m := range msgs {
 			// In FIN_WAIT2 all data is delivered, and without an inode no process can read more.
 			if s, ok := parseDiag(m.Data, "tcp"); ok && (m.Data[1] != stateFinWait2 || s.Inode != 0) {
-				peer, _ := netip.AddrFromSlice(m.Data[24 : 24+size])
-				yield(s.At, netip.AddrPortFrom(peer.Unmap(), binary.BigEndian.Uint16(m.Data[6:])))
+				yield(s.At, peerOf(m.Data))
 			}
 		}
 	}
 	return nil
+}
+
+// peerOf returns the other end in a whole struct inet_diag_msg.
+func peerOf(diag []byte) netip.AddrPort {
+	addr := netip.AddrFrom4([4]byte(diag[24:28]))
+	if diag[0] == unix.AF_INET6 {
+		addr = netip.AddrFrom16([16]byte(diag[24:40])).Unmap()
+	}
+	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(diag[6:]))
 }
 
 // parseDiag reads a struct inet_diag_msg with its attributes: family, three
