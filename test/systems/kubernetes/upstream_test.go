@@ -60,9 +60,9 @@ func TestSystemUpstream(t *testing.T) {
 		c.SetUp("--pool 192.168.1.200-192.168.1.239")
 	}
 	kubeconfig := c.Write("kubeconfig", c.Control.Run("cat .kube/config"))
-	// The tests take a client in the nodes' /16 for a node.
-	if out, err := c.Client("sh", "-ec", `ip addr add 203.0.113.1/32 dev br0; sysctl -qw net.ipv4.conf.br0.arp_announce=2
-		ip route add 192.168.1.192/26 dev br0 src 203.0.113.1`).CombinedOutput(); err != nil {
+	// The tests take a client in the nodes' /16 for a node, and one of them makes 203.0.113.0/24 a range of Services.
+	if out, err := c.Client("sh", "-ec", `ip addr add 198.51.100.1/32 dev br0; sysctl -qw net.ipv4.conf.br0.arp_announce=2
+		ip route add 192.168.1.192/26 dev br0 src 198.51.100.1`).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	// The policy tests saturate two cores. A pod without a readiness probe is then ready for seconds before it listens,
