@@ -35,7 +35,8 @@ func Abort(gone func(peer netip.Addr) bool) error {
 // destroy ends the socket of a struct inet_diag_msg, unless it has ended already.
 func destroy(c *netlink.Conn, proto uint8, diag []byte) error {
 	req := make([]byte, diagRequestLen)
-	req[0], req[1] = diag[0], proto
+	req[0] = diag[0] // the family
+	req[1] = proto
 	copy(req[8:], diag[4:]) // struct inet_diag_sockid
 	_, err := c.Execute(netlink.Message{
 		Header: netlink.Header{Type: unix.SOCK_DESTROY, Flags: netlink.Request | netlink.Acknowledge}, Data: req})
