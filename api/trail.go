@@ -30,6 +30,8 @@ type Attempts struct {
 	Behind    netip.AddrPort `json:"behind,omitzero"`   // the service's address, if To is one of its backends
 	Tried     int            `json:"tried"`
 	Succeeded int            `json:"succeeded"`
+	// Answered is how many of the successful ones got data from the server, which was sent no request.
+	Answered int `json:"answered,omitempty"`
 	// Retransmitted is how many of the successful ones had to repeat their SYN.
 	Retransmitted int    `json:"retransmitted,omitempty"`
 	Error         string `json:"error,omitempty"` // of one that failed

@@ -42,12 +42,13 @@ possible cause that was not observed.
 With a port (--from client web:80, or dns:53/udp) it explains a connection from that
 client: name, service, backend, policy and the path on both nodes, and the listening
 socket. It then connects as the client, 12 times to each address and backend, and
-sends no data. If any connection fails, it traces the packets to the nftables rule,
-route or link that drops them.
+sends no data. It traces the packets to the backend, or to the nftables rule, route or
+link that drops them.
 
 With --from and a URL it also sends a GET request, with the client's proxy and
 CAs. If the ingress fails the request, it continues with the route's backends.
-"It works" means that all attempts succeeded, and is followed by their number.
+"It works" means that all attempts succeeded and data came back. Without a URL, that
+takes a server that speaks first; for others the best verdict is "it connects".
 
 It also explains a node, a network, a policy, an ingress route, a lease or a DNS name.
 If several objects have the same name, put the kind before it:

@@ -94,6 +94,7 @@ func totals(all []api.Attempts) (sum, worst api.Attempts) {
 	for _, a := range all {
 		sum.Tried += a.Tried
 		sum.Succeeded += a.Succeeded
+		sum.Answered += a.Answered
 		if a.Tried-a.Succeeded > worst.Tried-worst.Succeeded {
 			worst = a
 		}
@@ -108,78 +109,112 @@ func (p place) tryOften(ctx context.Context, protocol string, to netip.AddrPort)
 	defer cancel(nil)
 
 	attempts := make([]attempt, connections)
-	var wg sync.WaitGroup
+	var opened, answered atomic.Bool // by any attempt
+	var dialing, running sync.WaitGroup
 	for i := range attempts {
 		a := &attempts[i]
 		if i%2 == 1 { // Linux allocates even ports in connect(2), and odd ones in bind(2)
 			a.dialer.LocalAddr = &net.TCPAddr{}
 		}
-		done := make(chan struct{})
-		wg.Go(func() {
+		open, done := make(chan struct{}), make(chan struct{})
+		dialing.Add(1)
+		running.Go(func() {
 			defer close(done)
-			a.run(ctx, p, protocol, to)
+			c := a.open(ctx, p, protocol, to)
+			if c == nil {
+				dialing.Done()
+				return
+			}
+			opened.Store(true)
+			close(open)
+			dialing.Done()
+			if a.finish(ctx, c); a.answered {
+				answered.Store(true)
+			}
 		})
 		select {
 		case <-done:
 		case <-time.After(stagger):
-			if a.opened.Load() {
-				<-done
-			}
+		case <-open: // wait for the server to accept it, or the attempts would overflow a short accept queue
+			await(ctx, done, roundTime)
 		}
 	}
-	go func() {
-		wait, stop := patiently(ctx, firstLimit)
-		defer stop()
-		<-wait.Done()
-		for i := range attempts {
-			if attempts[i].opened.Load() {
-				return
-			}
-		}
+	if !await(ctx, ended(&dialing), firstLimit) && !opened.Load() {
 		cancel(os.ErrDeadlineExceeded)
-	}()
-	wg.Wait()
+	}
+	dialing.Wait()
+	if answered.Load() { // the server speaks first, so the others are late or lost
+		await(ctx, ended(&running), tracedLimit)
+	}
+	cancel(nil)
+	running.Wait()
 
 	t := tally{Attempts: api.Attempts{To: to}}
-	for i := range attempts {
-		t.count(attempts[i].err)
-		if attempts[i].retransmitted {
+	for _, a := range attempts {
+		t.count(a.err)
+		if a.retransmitted {
 			t.Retransmitted++
+		}
+		if a.answered {
+			t.Answered++
 		}
 	}
 	return t
 }
 
+// await reports whether a channel is closed within a limit.
+func await(ctx context.Context, done <-chan struct{}, limit time.Duration) bool {
+	ctx, cancel := patiently(ctx, limit)
+	defer cancel()
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func ended(wg *sync.WaitGroup) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		wg.Wait()
+		close(done)
+	}()
+	return done
+}
+
 // attempt is one connection of tryOften.
 type attempt struct {
-	dialer        net.Dialer  // for TCP
-	opened        atomic.Bool // TCP only
+	dialer        net.Dialer // for TCP
 	retransmitted bool
+	answered      bool // data came back
 	err           error
 }
 
-func (a *attempt) run(ctx context.Context, p place, protocol string, to netip.AddrPort) {
+// open returns a TCP connection; nil: the attempt is over.
+func (a *attempt) open(ctx context.Context, p place, protocol string, to netip.AddrPort) *net.TCPConn {
 	if protocol != "tcp" {
 		a.err = p.connect(ctx, protocol, 0, to, firstLimit)
-		return
+		a.answered = a.err == nil
+		return nil
 	}
 	ctx, cancel := patiently(ctx, lastLimit)
 	defer cancel()
 	conn, err := p.dialWith(ctx, &a.dialer, protocol, to)
 	if err != nil {
 		a.err = err
-		return
+		return nil
 	}
-	defer conn.Close()
-	a.opened.Store(true)
 	c := conn.(*net.TCPConn)
 	a.retransmitted = tcpInfo(c).Total_retrans > 0
+	return c
+}
 
-	// Wait until the server has accepted it. Otherwise the attempts themselves would overflow a short accept queue.
-	// Any result of the read will do.
-	_ = c.CloseWrite()
-	_ = c.SetReadDeadline(time.Now().Add(roundTime))
-	_, _ = c.Read(make([]byte, 1))
+// finish ends the client's half of the connection, and waits for the server's data or its end.
+func (a *attempt) finish(ctx context.Context, c *net.TCPConn) {
+	defer hangUp(c)
+	_ = c.CloseWrite() // it fails after a reset, and so does the read
+	a.answered = receive(ctx, c) == nil
 }
 
 // tryAll tries the front of a destination, and each target that the client can connect to. The front comes first.
@@ -200,11 +235,7 @@ func (in *inquiry) tryAll(ctx context.Context, d destination) []tally {
 			if i > 0 && d.service != nil {
 				t.Behind = d.front
 			}
-			end := to
-			if len(d.targets) == 1 {
-				end = d.targets[0]
-			}
-			if e := in.v.WorkloadAt(end.Addr()); e != nil {
+			if e := in.v.WorkloadAt(d.endOf(to).Addr()); e != nil {
 				t.Backend = nameOf(e)
 			}
 			tallies[i] = t

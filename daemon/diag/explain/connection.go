@@ -168,8 +168,10 @@ func (x *Explainer) Connection(ctx context.Context, query url.Values) (*api.Trai
 				"or upgrade that node if it is older", name, from.name, err)
 		}
 		foundBy(name, t.Steps)
-		if proven, ok := strings.CutPrefix(t.Summary, itWorks); ok && len(t.Attempts) == 0 {
-			t.Summary = fmt.Sprintf("%s%s is older, and tried one address once: %s", itConnects, name, proven)
+		sum, _ := totals(t.Attempts)
+		unproven := q.URL == "" && q.Protocol == "tcp" && sum.Answered == 0
+		if proven, ok := strings.CutPrefix(t.Summary, itWorks); ok && unproven {
+			t.Summary = fmt.Sprintf("%s%s is older, and does not wait for data: %s", itConnects, name, proven)
 		}
 	}
 	t.Target = query.Get("to")
@@ -235,6 +237,7 @@ func (in *inquiry) blame(name string) {
 
 // verdict claims no more than was tried.
 func (in *inquiry) verdict(attempts []api.Attempts) string {
+	const noRequest = "; no request was sent"
 	sum, _ := totals(attempts)
 	counted := fmt.Sprintf("%d of %d attempts succeed", sum.Succeeded, sum.Tried)
 	if len(attempts) > 1 {
@@ -250,9 +253,21 @@ func (in *inquiry) verdict(attempts []api.Attempts) string {
 	case sum.Succeeded < sum.Tried:
 		return itConnects + "only " + counted
 	case in.url != nil:
-		return itWorks + counted + "; " + in.proven
+		return itWorks + counted + "; " + in.proven + in.untried()
+	case sum.Answered == 0:
+		return itConnects + "no data came back: " + counted + noRequest
+	case sum.Answered < sum.Tried:
+		return itConnects + fmt.Sprintf("data came back on only %d of %d connections", sum.Answered, sum.Tried) + noRequest
 	}
-	return itWorks + counted + "; no request was sent"
+	return itWorks + counted + ", and data came back" + noRequest + in.untried()
+}
+
+// untried returns the end of the verdict "it works" if an MTU black hole is not ruled out.
+func (in *inquiry) untried() string {
+	if in.Protocol == "tcp" && !slices.ContainsFunc(in.steps, func(c api.Check) bool { return c.Name == stepMTU }) {
+		return ""
+	}
+	return "; large packets were not tried"
 }
 
 func (in *inquiry) add(steps ...api.Check) { in.steps = append(in.steps, steps...) }

@@ -24,14 +24,26 @@ type destination struct {
 	targets []netip.AddrPort   // where the connection may end; none: a step says why
 	service *state.ServiceView // nil: none
 	entry   *state.NodeView    // whose port leads to the targets; nil: the client could connect to them itself
+	hidden  bool               // the client has tried, and reaches the targets only by the front
 }
 
 // direct returns the front, and the targets that the client can try one by one.
 func (d destination) direct() []netip.AddrPort {
-	if d.entry != nil || len(d.targets) < 2 {
+	if d.entry != nil || d.hidden || len(d.targets) < 2 {
 		return []netip.AddrPort{d.front}
 	}
 	return append([]netip.AddrPort{d.front}, d.targets...)
+}
+
+// endOf returns the target of connections to one of the direct addresses; invalid: there are several.
+func (d destination) endOf(to netip.AddrPort) netip.AddrPort {
+	switch {
+	case slices.Contains(d.targets, to):
+		return to
+	case len(d.targets) == 1:
+		return d.targets[0]
+	}
+	return netip.AddrPort{}
 }
 
 // destinationOf looks behind the addresses of the target.

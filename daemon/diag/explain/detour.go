@@ -15,8 +15,11 @@ import (
 func detour(v *state.View, e *state.EndpointView, to netip.Addr) []api.Check {
 	var h overlay.Hop
 	var err error
-	if e == nil || placeOf(e).do(func() error { h, err = overlay.HopTo(to); return nil }) != nil || h.Src == to {
+	if e == nil || placeOf(e).do(func() error { h, err = overlay.HopTo(to); return nil }) != nil {
 		return nil
+	}
+	if h.Src == to {
+		return checkLocal(v, e, to)
 	}
 	name, own, peer := nameOf(e), v.WorkloadAt(h.Src), v.WorkloadAt(h.Addr)
 	fix := "see `ip route get " + to.String() + "` and `ip rule` inside " + name
@@ -36,6 +39,30 @@ func detour(v *state.View, e *state.EndpointView, to netip.Addr) []api.Check {
 			"%s has the MAC %s for %s, which no interface of its node has", name, h.MAC, h.Addr)}
 	}
 	return nil
+}
+
+// checkLocal returns a step if an address is a local one of a workload, although the cluster did not assign it there.
+// e may be nil.
+func checkLocal(v *state.View, e *state.EndpointView, to netip.Addr) []api.Check {
+	if e == nil || slices.Contains(e.Addrs, to) {
+		return nil
+	}
+	at := placeOf(e)
+	if from, err := at.source(to); err != nil || from != to {
+		return nil
+	}
+	service, _, _ := find(v, to.String()) // an address is always found
+	owner := v.WorkloadAt(to)
+	if owner != nil && owner.Owner == e.Owner && api.NetnsID(placeOf(owner).netns) == api.NetnsID(at.netns) {
+		return nil // another interface of the same workload
+	}
+	step := fail("route", "remove it: `ip route show table local match "+to.String()+"` inside "+nameOf(e)+
+		" names the interface", "%s is a local address of %s, so packets to it never leave there", to, nameOf(e))
+	if service == "" && owner == nil && nodeAt(v, to) == nil { // it may be the only one with that address
+		step.Status = api.CheckWarn
+		step.Fix = ""
+	}
+	return []api.Check{step}
 }
 
 // isForeignMAC reports whether a next hop is this node, but its MAC is known not to be one of the node's.

@@ -1,69 +1,122 @@
 package explain
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
+	"errors"
+	"io"
 	"net"
 	"net/netip"
+	"slices"
+	"sync"
 	"time"
 
-	"golang.org/x/net/icmp"
-	"golang.org/x/net/ipv4"
-	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
+
+	"nodenet/api"
 )
 
-const (
-	// roundTime is the wait for a server to hang up, and for one pair of echoes.
-	roundTime = 200 * time.Millisecond
-	// echoRounds is how many small echoes return without a large one before those count as lost.
-	echoRounds = 8
-)
+// roundTime is the wait for a server to hang up, and for one pair of echoes.
+const roundTime = 200 * time.Millisecond
 
-// checkEstablished looks for what a TCP handshake does not show: a server that hangs up, and an MTU black hole.
-func (in *inquiry) checkEstablished(ctx context.Context, front netip.AddrPort, targets []netip.AddrPort) {
-	dialing, cancel := patiently(ctx, lastLimit)
-	defer cancel()
-	c, err := in.place.dial(dialing, "tcp", 0, front)
-	if err != nil {
-		in.add(guessing(fail(stepConnection, "", "one more connection to %s fails: %s", front, reason(err)),
-			"a rate limit, or a server that restarts"))
-		return
+// checkEstablished looks for what TCP handshakes do not show: a server that hangs up, a connection that carries
+// nothing, and an MTU black hole.
+func (in *inquiry) checkEstablished(ctx context.Context, d destination) {
+	direct := d.direct()
+	sizes, faults := make([]int, len(direct)), make([]*api.Check, len(direct))
+	var wg sync.WaitGroup
+	for i, to := range direct {
+		wg.Go(func() { sizes[i], faults[i] = in.inspect(ctx, d, to) })
 	}
-	size := segmentSize(c.(*net.TCPConn))
-	_ = c.SetReadDeadline(time.Now().Add(roundTime)) // it fails on a closed socket only
-	_, err = c.Read(make([]byte, 1))
-	if c.Close(); err != nil && !isSilence(err) {
-		step := fail("server", "read the server's log", "%s accepts the connection and closes it at once", front)
-		in.add(guessing(step, "it refuses this client, or is a proxy without a backend"))
-		return
-	}
-	for _, to := range targets {
-		if in.v.WorkloadAt(to.Addr()) == nil && nodeAt(in.v, to.Addr()) == nil {
-			continue // other hosts often limit the size of echoes
-		}
-		switch small, large := in.place.echo(ctx, to.Addr(), size); {
-		case large:
-		case small < echoRounds:
-			in.add(skip("mtu", "not tried: %s does not answer pings", to.Addr()))
+	wg.Wait()
+	for _, fault := range slices.Backward(faults) { // a backend says more than its service
+		if fault != nil {
+			in.add(*fault)
 			return
-		default:
-			in.add(fail("mtu", "lower the network's mtu, or let large packets and ICMP pass between the nodes",
-				"small packets reach %s, and pings of the size of a full TCP segment are lost", to.Addr()))
+		}
+	}
+
+	steps := make([]api.Check, len(d.targets))
+	for i, to := range d.targets {
+		wg.Go(func() { steps[i] = in.checkMTU(ctx, to.Addr(), sizes[0]) })
+	}
+	wg.Wait()
+	for _, status := range []string{api.CheckFail, api.CheckSkip} {
+		if i := slices.IndexFunc(steps, func(c api.Check) bool { return c.Status == status }); i >= 0 {
+			in.add(steps[i])
 			return
 		}
 	}
 }
 
-// segmentSize returns the bytes of a connection's largest segment, with its TCP header; 0: not known.
-func segmentSize(c *net.TCPConn) int {
-	const header, timestamps, hasTimestamps = 20, 12, 1 // TCPI_OPT_TIMESTAMPS
-	info := tcpInfo(c)
-	if info.Snd_mss == 0 {
-		return 0
+// inspect opens one more connection, and returns its segmentSize. It sends no data: a FIN takes a sequence number too,
+// so it needs an open window and gets an ACK.
+func (in *inquiry) inspect(ctx context.Context, d destination, to netip.AddrPort) (size int, fault *api.Check) {
+	server := in.serverAt(d, to)
+	dialing, cancel := patiently(ctx, lastLimit)
+	defer cancel()
+	conn, err := in.place.dial(dialing, "tcp", 0, to)
+	if errors.Is(err, unix.ECONNRESET) {
+		return 0, new(resetsAtOnce(server))
+	} else if err != nil {
+		return 0, new(guessing(fail(stepConnection, "", "one more connection to %s fails: %s", server, reason(err)),
+			"a rate limit, or a server that restarts"))
 	}
-	return int(info.Snd_mss) + header + timestamps*int(info.Options&hasTimestamps)
+	c := conn.(*net.TCPConn)
+	defer hangUp(c)
+	size = segmentSize(c)
+
+	greeting, cancel := patiently(ctx, roundTime)
+	defer cancel()
+	switch err := receive(greeting, c); {
+	case errors.Is(err, io.EOF):
+		return size, new(guessing(fail("server", "", "%s accepts the connection and closes it at once", server),
+			"it refuses this client, or is a proxy without a backend: read its log"))
+	case err != nil && !isSilence(err):
+		return size, new(resetsAtOnce(server))
+	}
+
+	_ = c.CloseWrite() // it fails after a reset, which shows as well that packets pass
+	closing, cancel := patiently(ctx, lastLimit)
+	defer cancel()
+	for awaitsACK(c) && closing.Err() == nil {
+		time.Sleep(stagger)
+	}
+	switch {
+	case !awaitsACK(c):
+		return size, nil
+	case tcpInfo(c).Unacked == 0: // the FIN was not even sent
+		return size, new(guessing(fail("window", "", "%s accepts the connection, but its receive window stays zero, "+
+			"so the client can send nothing", server),
+			"a firewall rewrites the window, or a SYN proxy or a tarpit responds in the server's place"))
+	}
+	return size, new(guessing(fail(stepConnection, "", "%s accepts the connection, but acknowledges nothing after "+
+		"the handshake", server), "a firewall passes only SYNs, or sees one direction only; or the accept queue is full"))
+}
+
+// serverAt returns an address of a destination, with the workload behind it if there is one.
+func (in *inquiry) serverAt(d destination, to netip.AddrPort) string {
+	if e := in.v.WorkloadAt(d.endOf(to).Addr()); e != nil {
+		return to.String() + " (" + nameOf(e) + ")"
+	}
+	return to.String()
+}
+
+func resetsAtOnce(server string) api.Check {
+	return guessing(fail("server", "", "%s accepts the connection and resets it at once", server),
+		"the server refuses this client, or a firewall resets the connection")
+}
+
+// awaitsACK reports whether the client's FIN is unacknowledged.
+func awaitsACK(c *net.TCPConn) bool {
+	return slices.Contains([]uint8{unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_CLOSING, unix.BPF_TCP_LAST_ACK}, tcpInfo(c).State)
+}
+
+// hangUp closes a connection. One that is stuck is reset, or it would stay in the client's kernel for minutes.
+func hangUp(c *net.TCPConn) {
+	if info := tcpInfo(c); info.Backoff > 0 || awaitsACK(c) && info.Unacked == 0 {
+		_ = c.SetLinger(0) // it fails on a closed socket only
+	}
+	c.Close()
 }
 
 // tcpInfo returns the kernel's data of a connection; zero: not known.
@@ -76,46 +129,4 @@ func tcpInfo(c *net.TCPConn) (info unix.TCPInfo) {
 		})
 	}
 	return info
-}
-
-// echo sends pairs of a large and a small ping. It returns how many small ones were answered, and whether a large one
-// was. Like TCP, the socket follows the path MTU that routers report.
-func (p place) echo(ctx context.Context, to netip.Addr, size int) (small int, large bool) {
-	const header = 8
-	network, request := "ip4:1", icmp.Type(ipv4.ICMPTypeEcho)
-	if to.Is6() {
-		network, request = "ip6:58", ipv6.ICMPTypeEchoRequest
-	}
-	var c *net.IPConn
-	token := []byte(rand.Text())
-	if !mayProbe(to) || size <= header+len(token) || p.do(func() (err error) {
-		c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice()})
-		return err
-	}) != nil {
-		return 0, false
-	}
-	defer c.Close()
-	padded, buf := make([]byte, size-header), make([]byte, 1<<16)
-	copy(padded, token)
-	for round := 0; small < echoRounds && round-small < echoRounds/2 && ctx.Err() == nil; round++ {
-		for _, data := range [][]byte{padded, token} {
-			if b, err := (&icmp.Message{Type: request, Body: &icmp.Echo{Seq: round, Data: data}}).Marshal(nil); err == nil {
-				_, _ = c.Write(b) // what cannot be sent is lost
-			}
-		}
-		_ = c.SetReadDeadline(time.Now().Add(roundTime)) // it fails on a closed socket only
-		for {
-			n, _, err := c.ReadFrom(buf)
-			if err != nil {
-				break
-			}
-			if n > header && bytes.HasPrefix(buf[header:n], token) {
-				if n == size {
-					return small, true
-				}
-				small++
-			}
-		}
-	}
-	return small, false
 }

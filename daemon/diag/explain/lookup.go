@@ -142,12 +142,16 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 	ours, conf := in.Resolver(namespace), in.client.settings.resolvConf()
 	fix := fmt.Sprintf("give the client's resolv.conf the nameserver %s and the search domains %s", some(ours.Nameservers),
 		some(ours.Search))
+	lacksDomain := slices.ContainsFunc(ours.Search, func(domain string) bool {
+		return !slices.ContainsFunc(conf.Search, func(own string) bool { return spec.PlainName(own) == domain })
+	})
 	step := fail(stepResolver, fix, "the client's resolv.conf names no DNS server")
 	for i, text := range conf.Servers[:min(len(conf.Servers), 3)] { // as many as resolvers use
 		server, err := netip.ParseAddr(text)
 		if err != nil {
 			continue
 		}
+		isOurs := slices.Contains(ours.Nameservers, text)
 		var asked string
 		ask := func(limit time.Duration) error {
 			return in.place.do(func() (err error) {
@@ -156,7 +160,7 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 			})
 		}
 		var seen traced
-		if err = ask(resolverLimit); err != nil && slices.Contains(ours.Nameservers, text) && exists && !in.broken() {
+		if err = ask(resolverLimit); err != nil && isOurs && exists && !in.broken() {
 			if found := detour(in.v, in.client.endpoint, server); len(found) > 0 {
 				return r, fail(stepResolver, found[0].Fix, "%s", found[0].Detail)
 			}
@@ -168,18 +172,23 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 		domain := strings.Trim(strings.TrimPrefix(asked, in.Host), ".")
 		if domain != "" && !slices.Contains(ours.Search, domain) {
 			r.by = "the search domain " + domain + " in resolv.conf"
-		} else if !slices.Contains(ours.Nameservers, text) {
+		} else if !isOurs {
 			r.by = byNameserver + text + " in resolv.conf"
 		}
 		switch {
+		case err == nil && isOurs && (isServerFailure(r.rcode) || !lacksDomain): // resolv.conf is not the cause
+			step = fail(stepResolver, traceFix(in.Host), "the client queries %s, which responds %s", server, r.rcode)
+			if !isServerFailure(r.rcode) {
+				return r, step
+			}
 		case err == nil && isServerFailure(r.rcode): // resolvers go on to the next server
 			step = fail(stepResolver, fix, "the client queries %s, which responds %s", server, r.rcode)
-		case err == nil && slices.Contains(ours.Nameservers, text):
+		case err == nil && isOurs:
 			return r, fail(stepResolver, fix, "the search domains of the client (%s) do not expand to this name",
 				some(conf.Search))
 		case err == nil:
 			return r, fail(stepResolver, fix, "the client queries %s, which responds %s", server, r.rcode)
-		case !slices.Contains(ours.Nameservers, text):
+		case !isOurs:
 			step = fail(stepResolver, fix, "the client queries %s, which is not the cluster's DNS server, "+
 				"and gets no response: %s", server, reason(err))
 		default:

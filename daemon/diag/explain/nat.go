@@ -32,8 +32,8 @@ func (w watch) foreignNAT(node string, earlier map[netip.AddrPort]netip.AddrPort
 		case w.To:
 			return nil
 		default:
-			found = new(fail("nat", "remove the other program's DNAT rule: see `nft list ruleset` and `iptables-save -t nat` on "+
-				node, "%s translates %s to %s, not to %s", node, w.Front, target, w.To))
+			found = new(fail("nat", "", "%s translates %s to %s, not to %s", node, w.Front, target, w.To))
+			found.Guess = guessForeignNAT(node)
 		}
 	}
 	return found
@@ -72,8 +72,14 @@ func (in *inquiry) misdirected(node state.NodeID, got, want netip.AddrPort) *api
 	if in.v.WorkloadAt(got.Addr()) != nil {
 		return nil
 	}
+	return new(in.misrouted(node, got, want.String()))
+}
+
+func (in *inquiry) misrouted(node state.NodeID, got netip.AddrPort, want string) api.Check {
 	name := in.v.NodeName(node)
-	c := fail("nat", "", "%s routes %s to %s, not to %s", name, requests, got, want)
-	c.Guess = "another program's NAT rule: see `nft list ruleset` and `iptables-save -t nat` on " + name
-	return &c
+	return guessing(fail("nat", "", "%s routes %s to %s, not to %s", name, requests, got, want), guessForeignNAT(name))
+}
+
+func guessForeignNAT(node string) string {
+	return "another program's NAT rule: see `nft list ruleset` and `iptables-save -t nat` on " + node
 }

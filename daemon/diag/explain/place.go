@@ -124,8 +124,13 @@ func (p place) connect(ctx context.Context, protocol string, from uint16, to net
 	if _, err := c.Write(nil); err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Now()) }) // it fails on a closed socket only
-	_, err = c.Read(make([]byte, 1))
+	return receive(ctx, c)
+}
+
+// receive waits for a byte or a datagram, and discards it.
+func receive(ctx context.Context, c net.Conn) error {
+	defer context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Now()) })() // it fails on a closed socket only
+	_, err := c.Read(make([]byte, 1))
 	return err
 }
 

@@ -3,11 +3,13 @@ package explain
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
+	"syscall"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/policy"
@@ -35,10 +37,16 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination
 			d.front.Addr()))
 		return d, nil
 	}
+	for _, step := range checkLocal(in.v, in.client.endpoint, d.front.Addr()) {
+		in.qualify(step)
+		if failed(step) {
+			return d, nil // the next steps would take that address for the client's
+		}
+	}
 	if in.client.outside.IsValid() {
 		in.checkEntrance(ctx, d)
 	}
-	target, tried := in.try(ctx, d)
+	target, tried := in.try(ctx, &d)
 	if tried.err != nil && (d.service != nil || in.v.WorkloadAt(tried.To.Addr()) != nil) {
 		in.add(detour(in.v, in.client.endpoint, tried.To.Addr())...)
 	}
@@ -63,6 +71,8 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination
 		in.add(skip(stepConnection, "not tried: %s", cmp.Or(in.place.closed, "only TCP and UDP are")))
 	case flaw == flawless && tried.Succeeded > 0, flaw != lossy && in.broken(), flaw == total && in.untraced:
 		in.add(in.outcome(stepConnection, *tried))
+	case errors.Is(tried.err, syscall.ECONNRESET): // unlike a refusal, it comes after the handshake
+		in.add(resetsAtOnce(in.serverAt(d, tried.To)))
 	case tried.Succeeded > 0:
 		in.concludeSome(ctx, *tried, stops)
 	default:
@@ -78,7 +88,14 @@ func (in *inquiry) mayTry() bool { return in.place.closed == "" && in.Protocol !
 
 // succeeded notes what successful attempts prove.
 func (in *inquiry) succeeded(ctx context.Context, d destination, attempts api.Check) {
-	if d.entry == nil || len(d.targets) == 1 { // or another backend may have answered
+	responders := in.checkResponders(ctx, d)
+	strayed := len(responders) > 0 && responders[0].Status != api.CheckSkip
+	if in.add(responders...); strayed && failed(responders[0]) {
+		return
+	}
+	if strayed {
+		in.caveat = cmp.Or(in.caveat, responders[0].Detail)
+	} else if d.entry == nil || len(d.targets) == 1 { // or another backend may have answered
 		for i, c := range in.steps {
 			if c.Name == stepListener && (c.Status == api.CheckWarn || c.Guess != "") && in.url == nil {
 				in.caveat = cmp.Or(in.caveat, c.Detail) // the kernel accepts connections for a program that hangs
@@ -91,7 +108,7 @@ func (in *inquiry) succeeded(ctx context.Context, d destination, attempts api.Ch
 	}
 	in.proven = attempts.Detail
 	if in.Protocol == "tcp" {
-		in.checkEstablished(ctx, d.front, d.targets)
+		in.checkEstablished(ctx, d)
 	}
 	if in.url == nil && in.Protocol == "tcp" && in.isIngress(d) {
 		in.qualify(skip(stepRequest, "only to the ingress: give --from and a URL to try a route"))
@@ -123,8 +140,8 @@ func (in *inquiry) source(to netip.Addr) netip.Addr {
 
 // try connects to the front and to each target. It returns the target to look at, and the attempts that stand for it:
 // the worst ones. All others get a step.
-func (in *inquiry) try(ctx context.Context, d destination) (target netip.AddrPort, tried *tally) {
-	all := in.tryAll(ctx, d)
+func (in *inquiry) try(ctx context.Context, d *destination) (target netip.AddrPort, tried *tally) {
+	all := in.tryAll(ctx, *d)
 	flaws := make([]flaw, len(all))
 	for i, t := range all {
 		flaws[i] = in.flawOf(t)
@@ -135,6 +152,7 @@ func (in *inquiry) try(ctx context.Context, d destination) (target netip.AddrPor
 	}
 	if d.service != nil && len(all) > 1 && all[0].err == nil && slices.Min(flaws[1:]) == total {
 		in.qualify(skip("backends", "the client reaches the backends only by the service, so they were not tried one by one"))
+		d.hidden = true
 		all = all[:1]
 		flaws = flaws[:1]
 	}
@@ -201,14 +219,7 @@ func (in *inquiry) checkWay(ctx context.Context, d destination, target netip.Add
 	}
 	isConfined := in.client.outside.IsValid() && in.isInternalAddr(a) // no trust would help
 	if d.service != nil && (d.entry == nil || d.entry.Self) && !isConfined {
-		known := map[netip.Addr]string{}
-		for _, b := range d.service.Backends {
-			known[b.Addr], known[b.On(network)] = "", ""
-			for _, alias := range b.DialAddrs() {
-				known[alias] = ""
-			}
-		}
-		step, _ := in.frontend(ctx, in.source(d.front.Addr()), frontend{d.front, in.Protocol}, known)
+		step, _ := in.frontend(ctx, in.source(d.front.Addr()), frontend{d.front, in.Protocol}, d.servers(network))
 		in.add(step)
 	}
 	steps, err := in.Links.Explain(a, mac)

@@ -109,7 +109,8 @@ func (p proxyRefusal) Error() string { return http.StatusText(int(p)) }
 
 // step judges the response of a server.
 func (r response) step(server string) api.Check {
-	const readLog = "read the server's log"
+	const otherProtocol = "the port is that of another protocol"
+	const lostOnPath = "the server hangs or fails, or packets with data are lost: read its log, or use `nodectl capture`"
 	got := fmt.Sprintf("%s responds to GET with %d %s", server, r.status, http.StatusText(r.status))
 	invalid, _ := errors.AsType[*tls.CertificateVerificationError](r.err)
 	switch {
@@ -119,24 +120,27 @@ func (r response) step(server string) api.Check {
 			invalid.UnverifiedCertificates[0].Issuer.CommonName, cmp.Or(some(r.roots), "none"))
 	case invalid != nil:
 		return fail("certificate", "give the server a valid certificate for this name", "%.300q", invalid.Err)
-	case errors.Is(r.err, http.ErrSchemeMismatch) || errors.As(r.err, new(tls.RecordHeaderError)):
+	case errors.Is(r.err, http.ErrSchemeMismatch):
 		return fail("tls", "use http://, or the server's port for HTTPS", "%s does not speak TLS", server)
+	case errors.As(r.err, new(tls.RecordHeaderError)):
+		return guessing(fail("tls", "", "%s does not speak TLS", server), otherProtocol)
 	case errors.Is(r.err, errRedirectLoop):
 		return guessing(fail(stepRequest, "", "redirect loop: %s redirects more than %d times", server, maxRedirects),
 			"the application does not trust X-Forwarded-Proto, or has a wrong base URL")
 	case errors.Is(r.err, errStream):
 		return warn(stepRequest, "", "%s, and %v", got, r.err)
 	case r.err != nil && r.status != 0:
-		return fail(stepRequest, readLog, "%s, and the body is incomplete", got)
+		return guessing(fail(stepRequest, "", "%s, and the body is incomplete", got), lostOnPath)
 	case isSilence(r.err) || errors.As(r.err, new(*net.OpError)):
-		return fail(stepRequest, readLog, "no response from %s for %s://%s: %s", server, r.url.Scheme, r.url.Host,
-			reason(r.err))
+		return guessing(fail(stepRequest, "", "no response from %s for %s://%s: %s", server, r.url.Scheme, r.url.Host,
+			reason(r.err)), lostOnPath)
 	case r.err != nil: // its text may quote the server
-		return fail(stepRequest, "check the port, and "+readLog, "%s sends no valid HTTP response", server)
+		return guessing(fail(stepRequest, "", "%s sends no valid HTTP response", server), otherProtocol+
+			", or the server fails: read its log")
 	case r.status == http.StatusUnauthorized || r.status == http.StatusProxyAuthRequired:
 		return warn(stepRequest, "", "%s, and no credentials are tried", got)
 	case r.status >= http.StatusBadRequest:
-		return fail(stepRequest, readLog, "%s", got)
+		return fail(stepRequest, "read the server's log", "%s", got)
 	case r.status >= http.StatusMultipleChoices:
 		return warn(stepRequest, "", "%s, and a redirect to another host or proxy is not followed", got)
 	}

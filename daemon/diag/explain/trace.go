@@ -133,6 +133,8 @@ type traced struct {
 
 	deliveredTo netip.AddrPort // their destination at end; invalid: not known
 	leftNode    bool           // the client's node saw them, and did not keep them
+	routed      []stop         // the nodes that routed them, each with their destination after its NAT
+	newPort     bool           // see sighting
 }
 
 // on calls a method on this node or another.
@@ -181,6 +183,10 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 		forth = append(forth, seen[i][0])
 		back = append(back, seen[i][1])
 		t.dropped = t.dropped || seen[i][0].Fault != nil || seen[i][1].Fault != nil
+		t.newPort = t.newPort || seen[i][0].NewPort
+		if to := seen[i][0].RoutedTo; to.IsValid() && !s.workload.IsValid() {
+			t.routed = append(t.routed, stop{node: s.node, to: to})
+		}
 		if seen[i][0].Delivered {
 			t.delivered = true
 			t.end = s

@@ -66,7 +66,7 @@ func TestSystemExplainPartial(t *testing.T) {
 	s.Shell("node1", `
 		nodectl service add web --port 80 --select app=web
 		nodectl service add three --port 80 --select three=yes`)
-	s.Until("node1", "nodectl explain --from client three:80", `: it works: 96 of 96 attempts succeed, to 8 addresses`)
+	s.Until("node1", "nodectl explain --from client three:80", connects+`96 of 96 attempts succeed, to 8 addresses`)
 
 	var got api.Trail
 	must(t, json.Unmarshal([]byte(s.Run("node2", "nodectl explain --from client 10.244.2.10:80 -o json")), &got))

@@ -36,6 +36,10 @@ func (f explained) apply(s *scenario.Scenario, script string) {
 	}
 }
 
+func (f explained) command() string {
+	return fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to)
+}
+
 // judge asks once, as an operator does.
 func (f explained) judge(s *scenario.Scenario) {
 	s.T().Helper()
@@ -46,7 +50,7 @@ func (f explained) judge(s *scenario.Scenario) {
 		advice = `fix: .*` + f.fix
 	}
 	want := regexp.MustCompile(`(?m)^\S+ to \S+: broken at ` + f.first + `(?s:.*)` + advice)
-	out, err := s.Exec("node1", fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to))
+	out, err := s.Exec("node1", f.command())
 	if err == nil || !want.MatchString(out) || f.guess != "" && strings.Contains(out, "fix: ") {
 		s.T().Errorf("%s: want exit status 1 and %s, got %v:\n%s", f.fault, want, err, out)
 	}
@@ -70,6 +74,7 @@ const (
 	inWeb, inClient = "ip netns exec web1 ", "ip netns exec client "
 	noChain         = "nft delete table inet other"
 	noPolicy        = "nodectl policy rm closed"
+	connects        = `: it connects, but no data came back: ` // the best verdict for a server that waits for a request
 )
 
 // The client is on node1. The only backend of the service web is web1 on node2, which has 10.244.2.10.
@@ -158,7 +163,7 @@ func TestSystemExplain(t *testing.T) {
 
 	works := func(where, args string) {
 		t.Helper()
-		s.Until(where, "nodectl explain "+args, `: it works: `) // with exit status 0, so no line has failed
+		s.Until(where, "nodectl explain "+args, connects) // with exit status 0, so no line has failed
 	}
 	works("node1", "--from client web:80")
 	works("node2", "--from client web1:80") // asked on another node than the client's
@@ -187,7 +192,7 @@ func TestSystemExplain(t *testing.T) {
 	s.Gone(scenario.Machine, inWeb+"nft list tables", "follow")
 
 	s.Run("node1", "nodectl node drain node2 --detach")
-	s.Until("node1", "nodectl explain --from client web:80", `: it works: `, `^peer .* is alive and drained`,
+	s.Until("node1", "nodectl explain --from client web:80", connects, `^peer .* is alive and drained`,
 		`^backend .*node2 is drained, and runs web1\.default \(still used`)
 
 	if err := s.Lab.Kill(t.Context(), "node2", unix.SIGKILL); err != nil {

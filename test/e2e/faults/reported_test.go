@@ -169,7 +169,7 @@ func TestSystemExplainReported(t *testing.T) {
 	for to, want := range map[string]string{
 		"http://web/":          `it works: .* 200 OK`,
 		"https://web.test/":    `it works: .* 200 OK`,
-		"web:80":               `it works: 12 of 12 attempts succeed; no request was sent`,
+		"web:80":               `it connects, but no data came back: 12 of 12 attempts succeed; no request was sent`,
 		"web1:7000":            `broken at server on node1: .* closes it at once`,
 		"wrong.test:80":        `it connects, but only to the ingress`,
 		"http://web/login":     `it connects, but .* 401`,
