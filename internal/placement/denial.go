@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -52,6 +53,7 @@ func DenialOf(v *state.View, r *spec.IngressRoute, s *state.ServiceView) Denial 
 		obeyOnOwnNodes(all)
 	}
 	d := Denial{route: r}
+	policies := map[*spec.Policy]bool{}
 	served := false
 	for _, a := range all {
 		if a.node.ID == v.Self {
@@ -60,13 +62,15 @@ func DenialOf(v *state.View, r *spec.IngressRoute, s *state.ServiceView) Denial 
 			}
 		}
 		if takesRequests(a.node) {
-			d.add(a)
+			d.add(a, policies)
 			served = served || a.isServed()
 		}
 	}
+	d.Policies = slices.SortedFunc(maps.Keys(policies), func(a, b *spec.Policy) int {
+		return strings.Compare(a.Key(), b.Key())
+	})
 	d.Closed = (uniform || slices.ContainsFunc(d.Policies, isLabel)) && !served && len(d.Unserved) > 0
 	slices.SortFunc(d.Skipped, netip.AddrPort.Compare)
-	slices.SortFunc(d.Policies, func(a, b *spec.Policy) int { return strings.Compare(a.Key(), b.Key()) })
 	return d
 }
 
@@ -75,7 +79,8 @@ func takesRequests(n *state.NodeView) bool {
 	return !n.NoIngress && n.Serving() && !n.Drained()
 }
 
-func (d *Denial) add(a *nodeAccess) {
+// add notes a node, and the policies that deny it a backend.
+func (d *Denial) add(a *nodeAccess, policies map[*spec.Policy]bool) {
 	if len(a.denied) == 0 {
 		return
 	}
@@ -85,9 +90,7 @@ func (d *Denial) add(a *nodeAccess) {
 	}
 	for _, b := range a.denied {
 		for _, p := range b.policies {
-			if !slices.Contains(d.Policies, p) {
-				d.Policies = append(d.Policies, p)
-			}
+			policies[p] = true
 		}
 	}
 }
@@ -125,7 +128,7 @@ func (b *routeBackend) findPolicies(v *state.View) {
 		return
 	}
 	b.network = v.Network(b.workload.Network)
-	is := b.workload.IsolationBy(v.Policies, spec.Ingress)
+	is := v.IsolationOf(b.workload.Endpoint, spec.Ingress)
 	if !is.LabelAllows(b.flowFrom(netip.Addr{})) {
 		b.policies = []*spec.Policy{is.Label}
 		b.refuses = true

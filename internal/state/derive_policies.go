@@ -34,6 +34,9 @@ func (d *derivation) policiesStep() {
 			}
 			return []*spec.Policy{p}
 		})
+	if d.changed.Policies {
+		d.bySelector = new(policyIndex)
+	}
 }
 
 // storedPolicyAt returns the policy with a key, or nil. A record from a label only closes workloads on the nodes that

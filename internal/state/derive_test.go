@@ -389,6 +389,12 @@ func TestViewsAreKeptRight(t *testing.T) {
 			if diff := gocmp.Diff(flat(derive(sn)), flat(v), viewOptions); diff != "" {
 				t.Fatalf("revision %d from scratch and kept up to date differ (-want +got):\n%s", sn.Rev(), diff)
 			}
+			for e := range v.Endpoints() {
+				want := e.IsolationBy(v.Policies, spec.Ingress)
+				if diff := gocmp.Diff(want, v.IsolationOf(e.Endpoint, spec.Ingress), viewOptions); diff != "" {
+					t.Fatalf("isolation of %s by the index (-want +got):\n%s", e.ID, diff)
+				}
+			}
 			for _, old := range seen {
 				checkSince(t, old, v)
 			}

@@ -17,7 +17,7 @@ type Isolation struct {
 	Awaited []*spec.Policy // that may select it once its labels arrive; they allow nothing so far
 }
 
-// IsolationBy returns the endpoint's isolation by some policies of a view.
+// IsolationBy returns the endpoint's isolation by some policies of a view. View.IsolationOf takes all.
 func (e *Endpoint) IsolationBy(policies []*spec.Policy, d spec.Direction) (is Isolation) {
 	if e.IsClosedPod() || d == spec.Ingress && e.labelsAwaited() {
 		return Isolation{Unknown: true}

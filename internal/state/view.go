@@ -71,6 +71,7 @@ type View struct {
 	Invalid  []InvalidRecord // sorted by kind, class, owner, key; nothing else shows them
 
 	nodeAt     map[NodeID]int // index in Nodes
+	bySelector *policyIndex   // of Policies; nil in a literal
 	marks      *markCache     // shared by views with the same members; nil: none
 	drained    []*NodeView
 	sites      siteMode

@@ -107,7 +107,7 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 		s.Allowed, s.By = true, "itself"
 		return s
 	}
-	is := e.IsolationBy(v.Policies, d)
+	is := v.IsolationOf(e.Endpoint, d)
 	switch {
 	case e.IsClosedPod():
 		s.Isolated = []string{"Kubernetes" + untilLabels}

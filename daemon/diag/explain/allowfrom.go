@@ -15,7 +15,7 @@ func allowFrom(v *state.View, e *state.EndpointView) []api.Check {
 	if e == nil || e.Mode == spec.ModeHost {
 		return nil
 	}
-	is := e.IsolationBy(v.Policies, spec.Ingress)
+	is := v.IsolationOf(e.Endpoint, spec.Ingress)
 	if is.Unknown {
 		return []api.Check{warn("policy", "if this lasts, see `nodectl status` on "+v.NodeName(e.Owner),
 			"it admits nobody until its labels arrive")}
