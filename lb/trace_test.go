@@ -192,3 +192,30 @@ func TestTraceSlots(t *testing.T) {
 		}
 	})
 }
+
+// TestTraceRanges: all ports up to a verdict's LastPort get its action, and a few ranges cover all ports.
+func TestTraceRanges(t *testing.T) {
+	rules := Derive(testView(), testLocal()).Ruleset()
+	targets := []netip.Addr{addr("192.0.2.11"), addr("10.96.0.10"), addr("10.244.0.2")}
+	for s := range testView().Services() {
+		if s.VIP.IsValid() && len(targets) < 6 {
+			targets = append(targets, s.VIP)
+		}
+	}
+	for _, to := range targets {
+		var start nft.Verdict
+		ranges := 0
+		for port := range uint16(10000) {
+			v := nft.Trace(rules, nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: to, Proto: nft.TCP, Dport: port})
+			if port == 0 || port > start.LastPort {
+				start = v
+				ranges++
+			} else if v.Action != start.Action || v.DNAT != start.DNAT {
+				t.Fatalf("%s:%d gets %+v, in the range of %+v", to, port, v, start)
+			}
+		}
+		if ranges > 100 {
+			t.Errorf("%s has %d ranges", to, ranges)
+		}
+	}
+}

@@ -195,30 +195,36 @@ func (t *TableSpec) Chain(name string) *Chain {
 // find returns the element that holds a key.
 func (s *Set) find(k string) (Elem, bool) {
 	if !s.Interval {
-		i, ok := slices.BinarySearchFunc(s.Elems, k, func(e Elem, k string) int { return strings.Compare(e.Key, k) })
+		i, ok := slices.BinarySearchFunc(s.Elems, k, compareKey)
 		if !ok {
 			return Elem{}, false
 		}
 		return s.Elems[i], true
 	}
 	for _, e := range s.Elems {
-		if len(s.Key) == 1 {
-			if e.Key <= k && (e.End == "" || k < e.End) {
-				return e, true
-			}
-			continue
-		}
-		in, off := true, 0
-		for _, kind := range s.Key {
-			n := off + kind.Size()
-			in = in && e.Key[off:n] <= k[off:n] && k[off:n] <= e.End[off:n]
-			off = n
-		}
-		if in {
+		if s.holds(e, k) {
 			return e, true
 		}
 	}
 	return Elem{}, false
+}
+
+func compareKey(e Elem, k string) int { return strings.Compare(e.Key, k) }
+
+// holds reports whether a key is in an element of a set of intervals.
+func (s *Set) holds(e Elem, k string) bool {
+	if len(s.Key) == 1 {
+		return e.Key <= k && (e.End == "" || k < e.End)
+	}
+	start := 0
+	for _, kind := range s.Key {
+		end := start + kind.Size()
+		if k[start:end] < e.Key[start:end] || e.End[start:end] < k[start:end] {
+			return false
+		}
+		start = end
+	}
+	return true
 }
 
 // Declaration is the set's type as nft reads it.

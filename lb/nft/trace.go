@@ -3,6 +3,7 @@ package nft
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -40,24 +41,8 @@ type Verdict struct {
 	Lookups []Lookup
 	// Hooks is the number of base chains that the packet passed, and Rules that of all rules.
 	Hooks, Rules int
-}
-
-// Lookup is one reading of a set or a map.
-type Lookup struct {
-	Chain, Set, Key string
-	Found           bool
-	Value           string // of a map, if found
-}
-
-func (l Lookup) String() string {
-	s := l.Chain + ": " + l.Set + " { " + l.Key
-	switch {
-	case !l.Found:
-		return s + " } no"
-	case l.Value == "":
-		return s + " } yes"
-	}
-	return s + " : " + l.Value + " }"
+	// LastPort ends a range of destination ports that starts with the packet's. All of them get this Action.
+	LastPort uint16
 }
 
 // tracer walks rules with one packet.
@@ -80,6 +65,7 @@ type tracer struct {
 func Trace(rs Ruleset, p Packet) Verdict {
 	t := &tracer{rs: rs, p: p, orig: netip.AddrPortFrom(p.Dst, p.Dport)}
 	t.v.Action = "accept"
+	t.v.LastPort = math.MaxUint16
 	if t.table = rs.Table("bridge"); t.table != nil && p.In != "" {
 		t.hook("prerouting")
 	}
@@ -103,6 +89,9 @@ func Trace(rs Ruleset, p Packet) Verdict {
 		t.hook("postrouting")
 	}
 	t.v.Target = netip.AddrPortFrom(t.p.Dst, t.p.Dport)
+	if t.v.DNAT { // later rules may have seen another port
+		t.v.LastPort = p.Dport
+	}
 	return t.v
 }
 
@@ -269,9 +258,11 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchProto:
 		return p.Proto == s.Proto
 	case MatchPort:
+		t.compared(s.F, int(s.Port), int(s.Port))
 		return s.F == Dport && p.Dport == s.Port || s.F == Sport && p.Sport == s.Port ||
 			s.F == OrigDport && t.orig.Port() == s.Port
 	case MatchPortBelow:
+		t.compared(s.F, 0, int(s.Port)-1)
 		return (s.F == Dport && p.Dport < s.Port || s.F == Sport && p.Sport < s.Port) != s.Not
 	case MatchVNI:
 		return s.First <= p.VNI && p.VNI <= s.Last
@@ -348,47 +339,6 @@ func (t *tracer) is(v Version) bool { return VersionOf(t.p.Src) == v }
 // version's header do not match.
 func (t *tracer) has(fields []Field) bool {
 	return !slices.ContainsFunc(fields, func(f Field) bool { return f.ID >= FieldKind || f.versioned() && !t.is(f.V) })
-}
-
-// lookup finds the packet's fields in a set, and notes that it did.
-func (t *tracer) lookup(name string, fields []Field) (Elem, bool) {
-	var k Key
-	for _, f := range fields {
-		switch f.ID {
-		case FieldSaddr, FieldDaddr, FieldOrigDaddr:
-			k = k.Addr(t.addr(f))
-		case FieldProto:
-			k = k.Proto(t.p.Proto)
-		case FieldSport:
-			k = k.Port(t.p.Sport)
-		case FieldDport:
-			k = k.Port(t.p.Dport)
-		case FieldIif:
-			k = k.Ifname(t.p.In)
-		case FieldOif:
-			k = k.Ifname(t.out)
-		case FieldRouteOif:
-			k = k.Ifname(t.device(t.p.Dst))
-		case FieldOrigDport:
-			k = k.Port(t.orig.Port())
-		case FieldSlot:
-			k = k.Host(t.p.Rand % f.Mod)
-		case FieldHash:
-			k = k.Host(scale(hashAddr(t.p.Src), f.Mod))
-		case FieldPriority:
-			k = k.Host(t.prio)
-		case FieldEther:
-			k = k.Ether([6]byte{}) // whoever sent it
-		}
-	}
-	s := t.table.Set(name)
-	e, ok := s.find(string(k))
-	l := Lookup{Chain: t.in, Set: name, Key: Format(s.Key, string(k)), Found: ok}
-	if ok && len(s.Val) > 0 {
-		l.Value = Format(s.Val, e.Val)
-	}
-	t.v.Lookups = append(t.v.Lookups, l)
-	return e, ok
 }
 
 // Arrival returns the device by which packets from an address reach the node,

@@ -70,45 +70,6 @@ func (w *walk) services() {
 	}
 }
 
-// workloads adds those of this node, with the ports that their policies allow.
-func (w *walk) workloads() {
-	named := policyPorts(w.View)
-	for e := range w.View.EndpointsOf(w.View.Self) {
-		nw := w.View.Network(e.Network)
-		if nw == nil || e.Mode == spec.ModeHost || nw.OnLAN() && (e.Lease || w.Kind != fromLAN) {
-			continue
-		}
-		for _, a := range e.Addrs {
-			t := api.ExposureTarget{Kind: "workload", Name: e.Title(), To: access.Single(a)}
-			if _, all := w.trace(a, anyProtocol, 0, 0); all || nw.OnLAN() && w.Prefix.Contains(a) {
-				w.add(t)
-				continue
-			}
-			for _, p := range named {
-				_, first := w.trace(a, word.ProtocolNumber(p.Protocol), p.First, 0)
-				if _, last := w.trace(a, word.ProtocolNumber(p.Protocol), p.Last, 0); first && last {
-					t.Ports = ports(p.First, p.Last, p.Protocol)
-					w.add(t)
-				}
-			}
-		}
-	}
-}
-
-// policyPorts returns the ranges of ports that any policy names.
-func policyPorts(v *state.View) (all []spec.PolicyPort) {
-	for _, p := range v.Policies {
-		for _, r := range slices.Concat(p.Ingress, p.Egress) {
-			for _, port := range r.Ports {
-				if !slices.Contains(all, port) {
-					all = append(all, port)
-				}
-			}
-		}
-	}
-	return all
-}
-
 // beyond adds what the node forwards to: the workloads of other nodes, and its other LANs.
 func (w *walk) beyond() {
 	through := func(kind, name string, to netip.Prefix, note string) {

@@ -92,10 +92,10 @@ func addr(a, b byte, i int) netip.Addr {
 // port leaves gaps, so that the ports form no range.
 func port(i int) uint16 { return uint16(10000 + 2*i) }
 
-func services(n int) string {
-	return repeat(n, func(i int) string {
-		return fmt.Sprintf("service web%d {\n port 80\n backend %s\n}\n", i, addr(172, 20, i))
-	})
+func services(n int) string { return repeat(n, service) }
+
+func service(i int) string {
+	return fmt.Sprintf("service web%d {\n port 80\n backend %s\n}\n", i, addr(172, 20, i))
 }
 
 func routes(n, services int) string {
