@@ -153,7 +153,7 @@ func (b *LB) stopShortcuts(rev uint64) {
 	}
 	b.cache.Set(rev, flowcache.Devices{Off: errors.New("the rules are incomplete")})
 	b.forgetShortcuts()
-	if err := b.flows.make(nil, nil, false, false); err != nil {
+	if err := b.flows.remove(); err != nil {
 		b.log.Debug("table not deleted", "table", FlowsName, "err", err)
 	}
 }

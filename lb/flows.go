@@ -32,9 +32,8 @@ import (
 // to them, and thousands of flows would fill the table. With another program's firewall for packets of
 // this host they are, because it may ask for their state.
 //
-// Busy connections skip even more, also those to services: see package flowcache. If other programs give connections
-// marks or helpers, the table keeps those out of the cache. Neither path is used while another program's rule limits
-// or inspects the packets of established connections.
+// Busy connections skip even more, also those to services: see package flowcache. Neither path is used while another
+// program's rule limits or inspects the packets of established connections.
 //
 // The kernel removes the table when the daemon ends. Packets then take the longer way.
 const FlowsName = "nodenet-flows"
@@ -46,7 +45,8 @@ type flows struct {
 	made     bool     // the kernel has the table
 	links    []string // that it was made for
 	devices  []string // those of them that were there
-	nic      string   // of the tunnels, see underlayOf
+	nic      string   // of the tunnels
+	gate     string   // the interface that encrypts their packets
 	others   int      // otherRules.changes at that time
 	err      error    // why it could not be made
 }
@@ -84,10 +84,7 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	}
 	b.untrackTunnels()
 	seen := &b.others
-	if len(t.Tunnels) == 0 {
-		return
-	}
-	stale := f.others != seen.changes || f.nic != underlayOf(t)
+	stale := f.others != seen.changes || f.nic != t.boundary.Underlay || f.gate != t.gate.link
 	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
@@ -99,23 +96,20 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	f.links = t.Links
 	f.devices = devices
 	f.others = seen.changes
-	f.nic = underlayOf(t)
-	cached := flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels, NIC: f.nic, Ranges: t.Cluster,
-		Off: seen.obstacle(), TunnelOff: seen.tunnelObstacle()}
-	if t.gate.link != "" {
-		cached.TunnelOff = errors.New("the cluster is encrypted")
-	}
-	offload := f.offloads && !seen.Volatile && !seen.legacy && seen.EachForwarded == nil
-	if f.err = f.make(names, t.Tunnels, offload, cached.Off == nil && (seen.Marks || seen.Helpers)); f.err != nil {
+	f.nic = t.boundary.Underlay
+	f.gate = t.gate.link
+	f.err = f.make(names, t.Tunnels, seen)
+	if f.err != nil {
 		b.log.Debug("established connections take the slow path", "table", FlowsName, "err", f.err)
-		cached.Off = fmt.Errorf("table %s is missing", FlowsName)
 	}
-	b.cache.Set(b.index.view.Rev, cached)
+	b.cache.Set(b.index.view.Rev, flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels, NIC: f.nic,
+		Encrypted: t.gate.link != "", Marks: seen.Marks || seen.Helpers, EachUDP: seen.EachForwardedUDP != nil,
+		Off: seen.obstacle(), TunnelOff: seen.tunnelObstacle()})
 }
 
-// keepCacheOff gives the flow cache its reason, for status. It also repairs what a killed daemon has left.
+// keepCacheOff gives the flow cache its reason, for status.
 func (b *LB) keepCacheOff(t *Table) {
-	if b.cacheOff || len(t.Tunnels) == 0 {
+	if b.cacheOff || len(t.Links) == 0 {
 		return
 	}
 	b.cacheOff = true
@@ -124,14 +118,6 @@ func (b *LB) keepCacheOff(t *Table) {
 		off = errors.New("the Nodefile has slow_path")
 	}
 	b.cache.Set(b.index.view.Rev, flowcache.Devices{Off: off})
-}
-
-// underlayOf returns the interface on which the packets of tunnels are unencrypted, or "".
-func underlayOf(t *Table) string {
-	if t.gate.link != "" {
-		return ""
-	}
-	return t.boundary.Underlay
 }
 
 // forgetShortcuts makes the next packet of each connection pass all rules: at once in the flow cache, and in the
@@ -201,35 +187,34 @@ func untrackedTunnels(ends []netip.AddrPort, own func(nft.Version) nft.Field) (r
 	return rules
 }
 
-// make replaces the table, and with it forgets all connections. With veto, it keeps some out of the flow cache.
-// Without veto and offload, there is no table.
-func (f *flows) make(devices, tunnels []string, offload, veto bool) error {
-	chain := nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
-	if veto {
-		for _, special := range []nft.Stmt{nft.MatchMark{Bits: nft.AllBits}, nft.MatchHelper{}} {
-			chain.Rules = append(chain.Rules, nft.Rule{special, fullTCP, nft.In("links", nft.Oif), nft.In("links", nft.Iif),
-				nft.MatchPriority{Mask: nft.AllBits}, nft.PutPriority{Class: flowcache.Veto}})
-		}
+// make replaces the table, and with it forgets all connections. There is none without tunnels, or beside rules that
+// may judge the packets of a connection differently.
+func (f *flows) make(devices, tunnels []string, seen *otherRules) error {
+	if !f.offloads || len(tunnels) == 0 || seen.Volatile || seen.legacy || seen.EachForwarded != nil {
+		return f.remove()
 	}
-	t := nft.TableSpec{Family: "inet", Name: FlowsName, Owned: true, Sets: []nft.Set{
+	rule := nft.Rule{nft.In("tunnels", nft.Oif), nft.In("links", nft.Iif), nft.MatchMark{Not: true, Bits: nft.AllBits}}
+	if seen.EachForwardedUDP != nil {
+		rule = append(rule, fullTCP)
+	}
+	t := nft.TableSpec{Family: "inet", Name: FlowsName, Owned: true}
+	t.Sets = []nft.Set{
 		nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),
 		nft.SetOf("tunnels", []nft.Kind{nft.KindIfname}, tunnels, nft.Key(nil).Ifname),
-	}}
-	if offload {
-		t.Flowtables = []nft.Flowtable{{Name: "established", Devices: devices}}
-		chain.Rules = append(chain.Rules, nft.Rule{nft.In("tunnels", nft.Oif), nft.In("links", nft.Iif),
-			nft.MatchMark{Not: true, Bits: nft.AllBits}, nft.Offload{Flowtable: "established"}})
 	}
-	t.Chains = []nft.Chain{chain}
-	needed := offload || veto
-	var err error
-	if needed {
-		err = f.conn.Apply(nft.Ops{Replace: []nft.TableSpec{t}})
-	} else if f.made {
-		err = f.conn.Apply(nft.Ops{Delete: []nft.TableSpec{t}})
+	t.Flowtables = []nft.Flowtable{{Name: "established", Devices: devices}}
+	t.Chains = []nft.Chain{{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000,
+		Rules: []nft.Rule{append(rule, nft.Offload{Flowtable: "established"})}}}
+	err := f.conn.Apply(nft.Ops{Replace: []nft.TableSpec{t}})
+	f.made = f.made || err == nil
+	return err
+}
+
+func (f *flows) remove() error {
+	if !f.made {
+		return nil
 	}
-	if err == nil {
-		f.made = needed
-	}
+	err := f.conn.Apply(nft.Ops{Delete: []nft.TableSpec{{Family: "inet", Name: FlowsName, Owned: true}}})
+	f.made = err != nil
 	return err
 }

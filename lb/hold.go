@@ -118,6 +118,9 @@ func (t *Table) heldChains(tunnels []netip.AddrPort) []nft.Chain {
 		c.Rules = append([]nft.Rule{{nft.MatchState{States: nft.Established}, nft.Accept},
 			{nft.NotIn("links", nft.Iif), nft.Jump(filter.Chain)}},
 			c.Rules...)
+		if c.Hook == "forward" {
+			c.Rules = append([]nft.Rule{reopening()}, c.Rules...)
+		}
 		if c.Hook == "input" {
 			// Only first packets reach a NAT chain. It also keeps all NAT hooks registered, and its first rule conntrack.
 			c.Type = "nat"

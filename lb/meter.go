@@ -3,7 +3,6 @@ package lb
 import (
 	"cmp"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -108,7 +107,7 @@ type meter struct {
 
 	mu     sync.Mutex // never held while the kernel is read
 	owners map[countedPort]string
-	ranges map[Target]uint16 // the last ports of the owners that are TCP ranges
+	ranges map[Target]uint16 // the last ports of the owners that are ranges
 	cached map[string]usage  // what the flow cache has counted since the last reading, by the key of the service
 	view   *state.View
 }
@@ -130,7 +129,7 @@ func (m *meter) follow(ix *index) {
 		delete(m.ranges, t)
 		if s := ix.ports[t]; s != nil && s.counted() {
 			m.owners[countedPort{t, s.kind()}] = s.Name
-			if s.kind() == ofRange && s.Proto == nft.TCP {
+			if s.kind() == ofRange {
 				m.ranges[t] = s.Last
 			}
 		}
@@ -138,7 +137,7 @@ func (m *meter) follow(ix *index) {
 }
 
 // addCached adds the packets that the flow cache has forwarded, by their clients' destinations.
-func (m *meter) addCached(grown map[netip.AddrPort]flowcache.Usage) {
+func (m *meter) addCached(grown map[flowcache.Service]flowcache.Usage) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.cached == nil {
@@ -155,17 +154,17 @@ func (m *meter) addCached(grown map[netip.AddrPort]flowcache.Usage) {
 	}
 }
 
-// ownerOf returns the key of the service that countChain finds for a TCP destination, or "".
-func (m *meter) ownerOf(to netip.AddrPort) string {
-	if key := m.owners[countedPort{Target{to.Addr(), nft.TCP, to.Port()}, ofService}]; key != "" {
+// ownerOf returns the key of the service that countChain finds for a destination, or "".
+func (m *meter) ownerOf(to flowcache.Service) string {
+	if key := m.owners[countedPort{Target{to.Addr(), to.Protocol, to.Port()}, ofService}]; key != "" {
 		return key
 	}
 	for first, last := range m.ranges {
-		if first.Addr == to.Addr() && first.Port <= to.Port() && to.Port() <= last {
+		if first.Addr == to.Addr() && first.Proto == to.Protocol && first.Port <= to.Port() && to.Port() <= last {
 			return m.owners[countedPort{first, ofRange}]
 		}
 	}
-	return m.owners[countedPort{Target{anyOf(nft.VersionOf(to.Addr())), nft.TCP, to.Port()}, ofNode}]
+	return m.owners[countedPort{Target{anyOf(nft.VersionOf(to.Addr())), to.Protocol, to.Port()}, ofNode}]
 }
 
 // takeCached adds the flow cache's packets to the sums of services that have one.

@@ -8,6 +8,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/lb/flowcache"
+	"nodenet/lb/nft"
 )
 
 func (tp *topology) traffic() map[string]api.ServiceTraffic {
@@ -114,7 +115,8 @@ func TestCachedTrafficIsCounted(t *testing.T) {
 			}
 		}
 		const many = 1 << 30
-		tp.lb.meter.addCached(map[netip.AddrPort]flowcache.Usage{netip.MustParseAddrPort(to): {Packets: many, Bytes: many}})
+		tp.lb.meter.addCached(map[flowcache.Service]flowcache.Usage{
+			{Protocol: nft.TCP, AddrPort: netip.MustParseAddrPort(to)}: {Packets: many, Bytes: many}})
 		for range 2 {
 			got := tp.traffic()[service]
 			if (got.Packets-before[service].Packets)/many != 1 || (got.Bytes-before[service].Bytes)/many != 1 {

@@ -113,6 +113,13 @@ func policyChains(free []nft.Rule) []nft.Chain {
 	)
 }
 
+// reopening makes a SYN meet the policies also if it has the ports of a tracked connection. Conntrack calls it
+// established then, as after a client's crash or a server's reset.
+func reopening() nft.Rule {
+	return nft.Rule{whileAny(setSelectedIn, setSelectedOut), fullTCP, nft.MatchSyn{},
+		nft.MatchState{States: nft.Established}, nft.MatchReply{Not: true}, nft.Jump("permit")}
+}
+
 // policeRules lift what endpoints with a policy send and get into the IP stack,
 // also where the other end sits on the same bridge: both directions of a flow
 // pass the chains above and connection tracking, whether or not the host has

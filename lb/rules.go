@@ -149,7 +149,7 @@ func (t *Table) filterChains() []nft.Chain {
 	if t.hasInternal() {
 		forward = append(forward, nft.Rule{nft.Jump("internals")})
 	}
-	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept})
+	forward = append(forward, reopening(), nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept})
 	forward = append(forward, t.gate.newFromOutside()...)
 	forward = append(append(forward, t.boundary.Guests.Forward()...), toUnassigned, nft.Rule{nft.GoTo("permit")})
 	return slices.Concat(t.boundary.Chains(), unassignedChains(),

@@ -76,7 +76,7 @@ func (b *LB) addCacheStatus(s *health.Report) {
 		s.Summary += " (" + cache.Share + ")"
 	}
 	if cache.TunnelOff != nil {
-		s.Add(fastTunnelOff, "", fmt.Sprintf("fast_tunnel has no effect: %v", cache.TunnelOff),
+		s.Add(fastTunnelOff, "", fmt.Sprintf("fast_tunnel is not in full use: %v", cache.TunnelOff),
 			"remove the cause, or remove fast_tunnel from the Nodefile and restart; packets pass the tunnel's interface meanwhile")
 	}
 }

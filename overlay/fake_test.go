@@ -35,7 +35,8 @@ var errInjected = errors.New("injected")
 func newFake() *fakeKernel {
 	return &fakeKernel{links: map[string]link.Link{"lo": {Name: "lo", Up: true, Kind: link.Other("device")}, "eth0": {Name: "eth0", Up: true, Kind: link.Veth{}}},
 		vlans: map[string][]spec.VLANs{}, routes: map[routeKey]Route{}, neigh: map[Neighbor]Neighbor{},
-		sysctls: map[string]string{"net/ipv4/ip_forward": "0", "net/ipv4/conf/all/send_redirects": "1", "net/netfilter/nf_conntrack_tcp_be_liberal": "0"}}
+		sysctls: map[string]string{"net/ipv4/ip_forward": "0", "net/ipv4/conf/all/send_redirects": "1", "net/netfilter/nf_conntrack_tcp_be_liberal": "0",
+			"net/netfilter/nf_conntrack_tcp_timeout_close_wait": "60"}}
 }
 
 // rule notes a breach of an order that real traffic would suffer from.

@@ -319,7 +319,8 @@ func TestSysctlsAreRecordedBeforeTheChange(t *testing.T) {
 		"net/ipv4/ip_forward":              {Before: "0", Set: "1", Boot: host.Boot()},
 		"net/ipv4/conf/all/send_redirects": {Before: "1", Set: "0", Boot: host.Boot()},
 
-		"net/netfilter/nf_conntrack_tcp_be_liberal": {Before: "0", Set: "1", Boot: host.Boot()},
+		"net/netfilter/nf_conntrack_tcp_be_liberal":         {Before: "0", Set: "1", Boot: host.Boot()},
+		"net/netfilter/nf_conntrack_tcp_timeout_close_wait": {Before: "60", Set: "3600", Boot: host.Boot()},
 	}
 	if diff := cmp.Diff(want, read()); diff != "" {
 		t.Errorf("record (-want +got):\n%s", diff)

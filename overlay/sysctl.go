@@ -14,8 +14,8 @@ import (
 //     "all". Other devices keep their own value and their behaviour.
 //   - nf_conntrack_tcp_be_liberal: a segment outside the window would count as invalid and
 //     pass untranslated. The client, which does not know the backend, would reset it.
-//   - nf_conntrack_tcp_timeout_close_wait, with Kubernetes: as with kube-proxy, a half-closed
-//     connection lasts an hour instead of a minute.
+//   - nf_conntrack_tcp_timeout_close_wait: as with kube-proxy, a half-closed connection keeps its
+//     translation for an hour instead of a minute.
 //   - IPv6 forwarding, where a network has IPv6. A host that forwards does not
 //     heed router advertisements any more, with accept_ra 1; an underlay device
 //     that did until now goes on by 2.
@@ -27,9 +27,8 @@ func (d *deriver) hostSysctls() {
 		v6 = v6 || n.HasIPv6()
 	}
 	d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/netfilter/nf_conntrack_tcp_be_liberal", Value: "1"})
-	if len(d.v.KubernetesRanges) > 0 {
-		d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/netfilter/nf_conntrack_tcp_timeout_close_wait", Value: "3600", From: "60"})
-	}
+	d.p.Sysctls = append(d.p.Sysctls,
+		Sysctl{Path: "net/netfilter/nf_conntrack_tcp_timeout_close_wait", Value: "3600", From: "60"})
 	if v4 {
 		d.p.underlay = d.l.UnderlayDev
 		d.p.Sysctls = append(d.p.Sysctls,

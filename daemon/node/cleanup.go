@@ -57,7 +57,6 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 		names = append(names, disconnected...)
 		errNames = errors.Join(errNames, err)
 	}
-	_ = os.Remove(cacheMarker(socket)) // only a killed daemon leaves it
 	routes, errRoutes := cleanupSpeaker(ctx, cfg, socket)
 	entry, errEntry := quitWebEntry(ctx, dir)
 	var left []string

@@ -100,8 +100,10 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{}, Abort: sockets.Abort,
-		Cache: flowcache.Options{Conntrack: conntrack.Table{}, FastTunnel: n.Config.Node.FastTunnel,
-			Marker: cacheMarker(n.Config.Node.Socket)},
+		Cache: flowcache.Options{FastTunnel: n.Config.Node.FastTunnel,
+			Prove: func(ctx context.Context, peer netip.Addr) (without, with bool) {
+				return n.paths.CompareChecksums(ctx, peer)
+			}},
 		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	blocks := &serverBlocks{opts: n.opts, inputs: n.inputs, servers: n.Config.Servers}

@@ -2,6 +2,7 @@ package flowcache
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"github.com/cilium/ebpf/asm"
 )
@@ -20,14 +21,15 @@ func cpu(offset int16) place   { return place{regCPU, offset} }
 // assembler writes one program. Its methods may overwrite the registers R0 to R5.
 type assembler struct {
 	tuning
-	version // of the part that is being written
-	code    asm.Instructions
+	kind  // of the part that is being written
+	onNIC bool
+	code  asm.Instructions
 }
 
 func (a *assembler) emit(code ...asm.Instruction) { a.code = append(a.code, code...) }
 
-// local returns the name that a label or a map has for the current IP version.
-func (a *assembler) local(name string) string { return name + a.suffix }
+// unique returns a new label, for code that a program has more than once.
+func (a *assembler) unique(name string) string { return fmt.Sprint(name, len(a.code)) }
 
 // label names the next instruction. The verifier removes the jump that carries the name.
 func (a *assembler) label(name string) {
@@ -158,13 +160,32 @@ func (a *assembler) copySealed(to, key place, n int16, otherwise string) {
 	a.emit(asm.JNE.Reg(asm.R0, asm.R2, otherwise))
 }
 
-// save gives a value its expiry and its seal, and puts it into a map.
-func (a *assembler) save(name string, key, value place, n int16) {
-	a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.LoadImm(asm.R1, int64(a.lifetime), asm.DWord), asm.Add.Reg(asm.R0, asm.R1))
+// finish gives a value its expiry and its seal.
+func (a *assembler) finish(key, value place, n int16) {
+	lifetime := a.lifetime
+	if a.transport == udp {
+		lifetime /= udpSpeedup
+	}
+	a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.LoadImm(asm.R1, int64(lifetime), asm.DWord), asm.Add.Reg(asm.R0, asm.R1))
 	a.store(value.plus(atExpiry), asm.R0, asm.DWord)
 	a.seal(key, value, n)
 	a.store(value.plus(atSeal), asm.R2, asm.DWord)
-	a.update(name, key, value, 0)
+}
+
+// void makes the next packet of an entry take the slow path.
+func (a *assembler) void(entry place) { a.set(entry.plus(atSeal), 0, asm.DWord) }
+
+// ifBefore jumps if one sequence number is before another (RFC 9293 section 3.4).
+func (a *assembler) ifBefore(p, q place, to string) {
+	a.load(asm.R0, p, asm.Word)
+	a.load(asm.R1, q, asm.Word)
+	a.emit(asm.Sub.Reg32(asm.R0, asm.R1), asm.JSLT.Imm32(asm.R0, 0, to))
+}
+
+// loadWire reads a number of a packet into R0.
+func (a *assembler) loadWire(from place, size asm.Size) {
+	a.load(asm.R0, from, size)
+	a.emit(asm.HostTo(asm.BE, asm.R0, size))
 }
 
 func (a *assembler) onMap(helper asm.BuiltinFunc, name string, key place) {

@@ -2,11 +2,12 @@ package flowcache
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
 )
 
@@ -19,19 +20,25 @@ const (
 	linger      = time.Minute
 )
 
-// device is a tunnel or a port.
-type device struct {
-	index   int
-	name    string
-	packets uint64 // since it was made
-}
-
 // counter is what is known of a device's traffic.
 type counter struct {
-	device
-	rate   float64   // packets a second, between the last two looks
-	busy   time.Time // when the rate was last high enough
-	chosen bool
+	packets uint64    // since it was made
+	rate    float64   // packets a second, between the last two looks
+	busy    time.Time // when the rate was last high enough
+	chosen  bool
+}
+
+// next returns the counter after some time.
+func (c counter) next(packets uint64, elapsed time.Duration, now time.Time) counter {
+	c.rate = 0
+	if packets >= c.packets {
+		c.rate = float64(packets-c.packets) / max(elapsed, lookEvery).Seconds()
+	}
+	if c.rate >= busyRate {
+		c.busy = now
+	}
+	c.packets = packets
+	return c
 }
 
 // weight keeps devices with about the same traffic from taking turns.
@@ -42,107 +49,154 @@ func (c counter) weight() float64 {
 	return c.rate
 }
 
-// counters follow the traffic of some devices. The zero value is ready for use.
+// counters follow the traffic of devices, by their names. The zero value is ready for use.
 type counters struct {
 	at time.Time
-	of map[int]counter
+	of map[string]counter
 }
 
-// choose returns the names of the busiest devices, by index.
-func (cs *counters) choose(devices []device, now time.Time) map[int]string {
-	var all []counter
-	for _, d := range devices {
-		c, known := cs.of[d.index]
-		if known && d.packets >= c.packets {
-			c.rate = float64(d.packets-c.packets) / max(now.Sub(cs.at), lookEvery).Seconds()
+// busy takes in the devices' packets, and returns the names of those that were busy lately, the busiest first.
+func (cs *counters) busy(packets map[string]uint64, now time.Time) []string {
+	next := make(map[string]counter, len(packets))
+	var names []string
+	for name, n := range packets {
+		c, known := cs.of[name]
+		if !known {
+			c.packets = n
 		}
-		if c.device = d; c.rate >= busyRate {
-			c.busy = now
+		next[name] = c.next(n, now.Sub(cs.at), now)
+		if now.Sub(next[name].busy) < linger {
+			names = append(names, name)
 		}
-		all = append(all, c)
 	}
-	slices.SortStableFunc(all, func(a, b counter) int { return cmp.Compare(b.weight(), a.weight()) })
-	cs.at, cs.of = now, map[int]counter{}
-	chosen := map[int]string{}
-	for _, c := range all {
-		if c.chosen = len(chosen) < mostDevices && now.Sub(c.busy) < linger; c.chosen {
-			chosen[c.index] = c.name
-		}
-		cs.of[c.index] = c
+	cs.at = now
+	cs.of = next
+	slices.SortFunc(names, func(a, b string) int {
+		return cmp.Or(cmp.Compare(next[b].weight(), next[a].weight()), cmp.Compare(a, b))
+	})
+	return names
+}
+
+// choose notes which devices have the programs.
+func (cs *counters) choose(names []string) {
+	for name, c := range cs.of {
+		c.chosen = slices.Contains(names, name)
+		cs.of[name] = c
 	}
-	return chosen
 }
 
 // traffic finds the devices that are worth the programs. The zero value is ready for use.
 type traffic struct {
-	tunnels, all counters
-	bypassed     uint64 // packets that no tunnel has counted, see tunnel.go
+	host, devices counters
+	rising        bool   // the devices' counters were read for the first time, so their rates are not known yet
+	bypassed      uint64 // packets that no tunnel has counted, see tunnel.go
 }
 
-// busiest returns their names by index. While the tunnels are quiet, it does not list the host's links.
+// busiest returns their names by index. While the whole host is quiet, it reads one counter, whatever the number of
+// links.
 func (t *traffic) busiest(d Devices, now time.Time) (map[int]string, error) {
-	var tunnels []device
-	for _, name := range d.Tunnels {
-		if l, err := netlink.LinkByName(name); err == nil { // it may not be there yet
-			tunnels = append(tunnels, deviceOf(l))
-		}
+	proc, err := procfs.NewFS("/proc/thread-self")
+	if err != nil {
+		return nil, fmt.Errorf("open /proc: %w", err)
 	}
-	t.addBypassed(tunnels, d)
-	if len(t.tunnels.choose(tunnels, now)) == 0 {
-		t.all = counters{}
-		return nil, nil
-	}
-	all, err := eligible(d)
+	received, err := hostPackets(proc)
 	if err != nil {
 		return nil, err
 	}
-	t.addBypassed(all, d)
-	return t.all.choose(all, now), nil
-}
+	t.rising = false
+	if len(t.host.busy(map[string]uint64{"": received}, now)) == 0 {
+		t.devices = counters{}
+		return nil, nil
+	}
 
-// addBypassed keeps tunnels busy while packets skip them.
-func (t *traffic) addBypassed(devices []device, d Devices) {
-	for i := range devices {
-		if slices.Contains(d.Tunnels, devices[i].name) {
-			devices[i].packets += t.bypassed
+	lines, err := proc.NetDev()
+	if err != nil {
+		return nil, fmt.Errorf("read the counters of links: %w", err)
+	}
+	packets := make(map[string]uint64, len(lines))
+	for name, line := range lines {
+		packets[name] = line.RxPackets + line.TxPackets
+		if slices.Contains(d.Tunnels, name) {
+			packets[name] += t.bypassed
 		}
 	}
+	t.rising = t.devices.of == nil
+	chosen, err := eligible(d, t.devices.busy(packets, now))
+	t.devices.choose(slices.Collect(maps.Values(chosen)))
+	return chosen, err
+}
+
+// hostPackets counts those that have arrived on any link of the host.
+func hostPackets(proc procfs.FS) (sum uint64, _ error) {
+	processors, err := proc.NetSoftnetStat()
+	if err != nil {
+		return 0, fmt.Errorf("read the host's packet counters: %w", err)
+	}
+	for _, p := range processors {
+		sum += uint64(p.Processed)
+	}
+	return sum, nil
 }
 
 // hasFilters reports whether a qdisc is ingress or clsact. Their filters run after the programs.
 func hasFilters(q netlink.Qdisc) bool { return q.Attrs().Parent == netlink.HANDLE_INGRESS }
 
-// eligible lists the tunnels and the ports of workloads, without those on which the cache would bypass traffic
-// control, such as a limit of the CNI plugin bandwidth. Packets still pass the queue of the device that they leave by.
-func eligible(d Devices) (out []device, _ error) {
-	links, err := netlink.LinkList()
-	qdiscs, qerr := netlink.QdiscList(nil)
-	if err := errors.Join(err, qerr); err != nil {
-		return nil, fmt.Errorf("list links and their queues: %w", err)
+// eligible returns the first of some devices that are tunnels or ports of workloads, by index. It leaves out those on
+// which the cache would bypass traffic control, such as a limit of the CNI plugin bandwidth. Packets still pass the
+// queue of the device that they leave by.
+func eligible(d Devices, names []string) (map[int]string, error) {
+	candidates, bridges := portsAndTunnels(d, names)
+	if len(candidates) == 0 {
+		return nil, nil
 	}
-	bridges, filtered := map[int]bool{}, map[int]bool{}
-	for _, l := range links {
-		bridges[l.Attrs().Index] = l.Type() == "bridge" && slices.Contains(d.Bridges, l.Attrs().Name)
+	qdiscs, err := netlink.QdiscList(nil)
+	if err != nil {
+		return nil, fmt.Errorf("list the queues of links: %w", err)
 	}
+	filtered := map[int]bool{}
 	for _, q := range qdiscs {
-		a := q.Attrs()
-		bridges[a.LinkIndex] = bridges[a.LinkIndex] && q.Type() == "noqueue"
-		filtered[a.LinkIndex] = filtered[a.LinkIndex] || hasFilters(q)
-	}
-	for _, l := range links {
-		a := l.Attrs()
-		port := bridges[a.MasterIndex] && (l.Type() == "veth" || l.Type() == "tuntap")
-		if (port || slices.Contains(d.Tunnels, a.Name)) && !filtered[a.Index] {
-			out = append(out, deviceOf(l))
+		index := q.Attrs().LinkIndex
+		filtered[index] = filtered[index] || hasFilters(q)
+		if q.Type() != "noqueue" {
+			delete(bridges, index)
 		}
 	}
-	return out, nil
+	maps.DeleteFunc(bridges, func(_ int, l netlink.Link) bool { return checkOffloads(l) != nil })
+
+	chosen := map[int]string{}
+	for _, a := range candidates {
+		allowed := bridges[a.MasterIndex] != nil || slices.Contains(d.Tunnels, a.Name)
+		if allowed && !filtered[a.Index] && len(chosen) < mostDevices {
+			chosen[a.Index] = a.Name
+		}
+	}
+	return chosen, nil
 }
 
-func deviceOf(l netlink.Link) device {
-	d := device{index: l.Attrs().Index, name: l.Attrs().Name}
-	if s := l.Attrs().Statistics; s != nil {
-		d.packets = s.RxPackets + s.TxPackets
+// portsAndTunnels returns those among some devices, and the bridges of these ports by index.
+func portsAndTunnels(d Devices, names []string) (found []*netlink.LinkAttrs, bridges map[int]netlink.Link) {
+	bridges = map[int]netlink.Link{}
+	for _, name := range names {
+		l, err := netlink.LinkByName(name)
+		if err != nil {
+			continue // its workload has just ended
+		}
+		a := l.Attrs()
+		if slices.Contains(d.Tunnels, name) {
+			found = append(found, a)
+			continue
+		}
+		if a.MasterIndex == 0 || l.Type() != "veth" && l.Type() != "tuntap" {
+			continue
+		}
+		if bridges[a.MasterIndex] == nil {
+			master, err := netlink.LinkByIndex(a.MasterIndex)
+			if err != nil || master.Type() != "bridge" || !slices.Contains(d.Bridges, master.Attrs().Name) {
+				continue
+			}
+			bridges[a.MasterIndex] = master
+		}
+		found = append(found, a)
 	}
-	return d
+	return found, bridges
 }

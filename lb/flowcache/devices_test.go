@@ -2,6 +2,8 @@ package flowcache
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,9 +11,9 @@ import (
 
 func TestChoose(t *testing.T) {
 	var cs counters
-	now, devices := time.Now(), make([]device, mostDevices+1)
-	for i := range devices {
-		devices[i] = device{index: i, name: fmt.Sprint("port", i), packets: 1e9}
+	now, packets := time.Now(), map[string]uint64{}
+	for i := range mostDevices + 1 {
+		packets[fmt.Sprint("port", i)] = 1e9
 	}
 	for _, step := range []struct {
 		what          string
@@ -30,11 +32,17 @@ func TestChoose(t *testing.T) {
 	} {
 		now = now.Add(step.after)
 		seconds := uint64(step.after.Seconds())
-		devices[0].packets += step.first * seconds
-		for i := range devices[1:] {
-			devices[1+i].packets += step.others * seconds
+		for name := range packets {
+			rate := step.others
+			if name == "port0" {
+				rate = step.first
+			}
+			packets[name] += rate * seconds
 		}
-		if got := cs.choose(devices, now); len(got) != step.chosen || (got[0] != "") != step.withFirst {
+		got := cs.busy(packets, now)
+		got = got[:min(len(got), mostDevices)]
+		cs.choose(got)
+		if len(got) != step.chosen || slices.Contains(got, "port0") != step.withFirst {
 			t.Errorf("%s: chose %v", step.what, got)
 		}
 	}
@@ -45,18 +53,16 @@ func TestEligible(t *testing.T) {
 	for _, step := range [][2]string{
 		{"true", "a b c far"},
 		{"ip link add other type bridge; ip link set dev c master other", "a b far"},
+		{"ethtool -K br tx off", "far"},
+		{"ethtool -K br tx on", "a b far"},
 		{"tc qdisc add dev a ingress", "b far"},
 		{"tc qdisc add dev br root pfifo", "far"},
 		{"tc qdisc add dev far clsact", ""},
 	} {
 		h.sh(step[0])
-		devices, err := eligible(Devices{Bridges: []string{"br"}, Tunnels: []string{"far"}})
+		devices, err := eligible(allLinks, []string{"a", "b", "br", "c", "far", "gone", "lo"})
 		h.must(err)
-		var names []string
-		for _, d := range devices {
-			names = append(names, d.name)
-		}
-		if got := strings.Join(names, " "); got != step[1] {
+		if got := strings.Join(slices.Sorted(maps.Values(devices)), " "); got != step[1] {
 			t.Errorf("after %s: %q, want %q", step[0], got, step[1])
 		}
 	}

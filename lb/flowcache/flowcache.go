@@ -1,4 +1,4 @@
-// Package flowcache lets the TCP packets of busy workloads skip bridge, routing and nftables.
+// Package flowcache lets the TCP and UDP packets of busy workloads skip bridge, routing and nftables.
 //
 //	port or tunnel ─► forward ─── entry ───────────────────────────────────► port or tunnel
 //	                     └─ none ─► slow path: bridge, rules, route ─► learn ─┘
@@ -9,7 +9,7 @@
 // invalidation.
 //
 // A packet is not learned if it leaves with a mark, with a priority, or with both ends translated. A rule can
-// therefore keep a connection on the slow path, see Veto.
+// therefore keep a connection on the slow path, see Veto. TCP also needs a grant, see grants.go.
 //
 // The programs are attached by links (TCX, Linux 6.6), which the kernel removes when the process ends.
 package flowcache
@@ -21,7 +21,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,21 +30,20 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 )
-
-// Veto is a priority for packets that must not be learned. Queueing disciplines treat it like 0, because they
-// look at the lower four bits and the upper sixteen.
-const Veto = 0x10
 
 const (
 	// lifetime is that of an entry. TCP waits at least as long before it sends a segment again
 	// (TCP_RTO_MIN), so that one takes the slow path.
 	lifetime = 200 * time.Millisecond
+	// udpSpeedup shortens it for UDP. Conntrack times such a flow from the last packet that it has got.
+	udpSpeedup = 8
 	// busyPackets of one direction take the slow path before a connection is learned.
-	busyPackets = 8
-	// lookEvery is the time between two looks at the devices' counters while a tunnel is busy.
+	busyPackets = 32
+	// lookEvery is the time between two looks at the devices' counters while the cache runs.
 	lookEvery = 2 * time.Second
 )
 
@@ -54,23 +52,22 @@ var ErrUnsupported = errors.New("it needs Linux 6.6 and bpf(2)")
 
 // Options configure a Cache. Logger is required.
 type Options struct {
-	Logger    *slog.Logger
-	Part      *supervise.Part // nil: panics are only logged
-	Conntrack Conntrack       // nil: its entries are not repaired
-	// Marker is the path of a file that outlasts the process, but need not outlast a boot. Empty: there is none.
-	Marker string
-	// Counted gets the traffic of services that nftables has missed, by the destination that clients connected to.
-	// Nil: it is not called.
-	Counted func(map[netip.AddrPort]Usage)
-	// FastTunnel lets programs on the NIC add and strip the header of VXLAN.
+	Logger *slog.Logger
+	Part   *supervise.Part // nil: panics are only logged
+	// Counted gets the traffic of services that nftables has missed. Nil: it is not called.
+	Counted func(map[Service]Usage)
+	// FastTunnel adds programs on the NIC. They cache its connections too, and add and strip the header of VXLAN.
 	FastTunnel bool
+	Prove      Prove // required with FastTunnel
 }
 
 // Devices name where the cache may work: on the tunnels, and on the ports of the bridges. The zero value turns it off.
 type Devices struct {
 	Bridges, Tunnels []string
-	NIC              string         // of the tunnels' packets
-	Ranges           []netip.Prefix // of the workloads
+	NIC              string // towards other nodes
+	Encrypted        bool   // it does not get the tunnels' packets
+	Marks            bool   // other programs may give connections a mark or a helper
+	EachUDP          bool   // their rules need each forwarded UDP packet
 	// Off and TunnelOff are the reasons why no packet may skip the rules, or why none may skip a tunnel. Nil: they may.
 	Off, TunnelOff error
 }
@@ -91,25 +88,24 @@ type Cache struct {
 	loop     *reconcile.Loop[Devices]
 	status   atomic.Pointer[Status]
 	kernel   atomic.Pointer[kernel] // nil while no device has the programs
-	loaded   chan struct{}          // kernel was set
-	repairer repairer
+	prover   prover
 	counting sync.Mutex // held until Options.Counted has got a reading
 
-	mu        sync.Mutex          // held during a pass
-	links     map[int][]link.Link // by the index of their device
-	underlay  underlay
-	traffic   traffic
-	tally     tally          // at the last look
-	inherited bool           // the process before this one may have left repairs undone
-	marked    []netip.Prefix // the ranges that were last added to the marker
-	refused   error          // why the kernel has refused the programs
-	stopped   bool
+	mu       sync.Mutex          // held during a pass
+	links    map[int][]link.Link // by the index of their device
+	underlay underlay
+	traffic  traffic
+	tally    tally          // at the last look
+	working  sync.WaitGroup // the goroutines of kernel
+	endWork  context.CancelFunc
+	refused  error // why the kernel has refused the programs
+	stopped  bool
 }
 
 // New returns a cache that does nothing until Set and Run.
 func New(o Options) *Cache {
-	c := &Cache{opt: o, tuning: tuning{lifetime, busyPackets, o.FastTunnel}, loaded: make(chan struct{}, 1),
-		repairer: repairer{conntrack: o.Conntrack}, links: map[int][]link.Link{}, inherited: o.Conntrack != nil}
+	c := &Cache{opt: o, tuning: tuning{lifetime, busyPackets, o.FastTunnel}, prover: prover{prove: o.Prove},
+		links: map[int][]link.Link{}}
 	c.status.Store(new(Status))
 	c.loop = reconcile.New(reconcile.Options[Devices]{Name: "flow cache", Logger: o.Logger, Part: o.Part, Apply: c.pass})
 	return c
@@ -147,34 +143,7 @@ func (c *Cache) count(prune bool) {
 // Run works until ctx ends, and then removes the programs. It may be called once.
 func (c *Cache) Run(ctx context.Context) error {
 	defer c.Stop()
-	var repairing sync.WaitGroup
-	defer repairing.Wait()
-	repairing.Go(func() { c.keepRepairing(ctx) })
 	return c.loop.Run(ctx)
-}
-
-// keepRepairing runs beside the passes, because those wait for the kernel's lock on links.
-func (c *Cache) keepRepairing(ctx context.Context) {
-	for ctx.Err() == nil {
-		var due <-chan time.Time
-		if c.kernel.Load() != nil {
-			due = time.After(repairEvery)
-		}
-		select {
-		case <-ctx.Done():
-		case <-c.loaded:
-		case <-due:
-			c.repair()
-		}
-	}
-}
-
-func (c *Cache) repair() {
-	reported, err := c.kernel.Load().takeCached()
-	if err != nil {
-		c.opt.Logger.Debug("flow cache: connections not listed", "err", err)
-	}
-	c.repairer.round(reported)
 }
 
 // Stop removes the programs for good. That takes some milliseconds for each device.
@@ -197,14 +166,11 @@ func (c *Cache) close() {
 		c.detach(index)
 	}
 	c.Count()
-	c.repair()
-	c.repairer.round(nil)
-	if c.repairer.err() == nil && !c.inherited {
-		marker(c.opt.Marker).remove()
-		c.marked = nil
-	}
 	c.kernel.Store(nil)
+	c.endWork()
 	k.close()
+	c.working.Wait()
+	c.prover.proofs = nil
 	c.tally = tally{}
 }
 
@@ -216,13 +182,13 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 	if c.stopped {
 		return 0, nil
 	}
-	if why == reconcile.Changed {
+	status := Status{Off: cmp.Or(d.Off, c.refused)}
+	if k := c.kernel.Load(); k != nil && status.Off == nil && why == reconcile.Changed {
+		status.Off = k.setRules(d)
+		k.keeper.revoke()
 		c.Forget()
 	}
-	c.repairInherited()
-
-	status := Status{Off: c.obstacle(d)}
-	if status.Off == nil && len(d.Tunnels) > 0 {
+	if status.Off == nil && len(d.Bridges) > 0 {
 		status = c.look(d)
 	}
 	if len(status.Attached) == 0 {
@@ -234,43 +200,12 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 	c.status.Store(&status)
 
 	switch {
-	case len(d.Tunnels) == 0 || d.Off != nil || c.refused != nil:
+	case len(d.Bridges) == 0 || d.Off != nil || c.refused != nil:
 		return 0, nil
-	case c.traffic.all.of == nil || status.Off != nil: // the tunnels are quiet, or an obstacle may pass
-		return reconcile.Until(reconcile.Poll), nil
+	case len(status.Attached) > 0 || c.traffic.rising:
+		return lookEvery, nil
 	}
-	return lookEvery, nil
-}
-
-func (c *Cache) repairInherited() {
-	if !c.inherited {
-		return
-	}
-	if err := RepairLeft(c.opt.Marker, c.opt.Conntrack); err != nil {
-		c.opt.Logger.Warn("flow cache: conntrack entries of the last daemon not repaired", "err", err)
-		return
-	}
-	c.inherited = false
-	c.marked = nil
-}
-
-// mark notes the ranges before their packets are cached.
-func (c *Cache) mark(ranges []netip.Prefix) {
-	if slices.Equal(ranges, c.marked) {
-		return
-	}
-	c.marked = ranges
-	if err := marker(c.opt.Marker).add(ranges); err != nil {
-		c.opt.Logger.Warn("flow cache: if this daemon is killed, some conntrack entries stay unrepaired", "err", err)
-	}
-}
-
-// obstacle returns why the programs must not run, or nil.
-func (c *Cache) obstacle(d Devices) error {
-	if c.repairer.err() != nil {
-		c.repair()
-	}
-	return cmp.Or(d.Off, c.refused, c.repairer.err())
+	return reconcile.Until(reconcile.Poll), nil
 }
 
 // look reads the counters, and attaches the programs to the busiest devices.
@@ -280,21 +215,21 @@ func (c *Cache) look(d Devices) (s Status) {
 		lately := now.since(c.tally)
 		c.tally = now
 		c.traffic.bypassed += lately[direct]
-		s.Share = cmp.Or(lately.share(c.underlay.index != 0), c.Status().Share)
+		s.Share = cmp.Or(lately.share(len(c.underlay.tunnels) > 0), c.Status().Share)
 	}
 	want, err := c.traffic.busiest(d, time.Now())
 	if err != nil {
 		c.opt.Logger.Debug("flow cache: devices not listed", "err", err)
 		return c.Status()
 	}
+	if len(want) == 1 && !c.opt.FastTunnel { // its packets have no other end with the programs
+		want = nil
+	}
 	if len(want) > 0 {
 		s.Off = checkLiberal()
 	}
-	if s.Off == nil && len(want) > 0 {
-		c.mark(d.Ranges)
-	}
 	if s.Off == nil {
-		s.Off = c.explain(c.keep(want))
+		s.Off = c.explain(c.keep(d, want))
 	}
 	if s.Off != nil {
 		return Status{Off: s.Off}
@@ -313,7 +248,7 @@ func (c *Cache) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMFILE) {
+	if errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMFILE) || errors.Is(err, errRules) {
 		c.opt.Logger.Warn("busy connections take the slow path until the next try", "err", err)
 		return err
 	}
@@ -322,28 +257,32 @@ func (c *Cache) explain(err error) error {
 	return c.refused
 }
 
-// keepUnderlay leaves the programs on the NIC while some device has the others. It returns what prevents that.
+// keepUnderlay leaves the programs on the NIC while some device has the others. It returns what prevents that, or why
+// packets do not skip the tunnels.
 func (c *Cache) keepUnderlay(d Devices) error {
 	k := c.kernel.Load()
+	index, err := inspectNIC(d.NIC)
+	if err != nil {
+		c.underlay.close(k)
+		return err
+	}
 	var ours []ebpf.ProgramID
 	if k != nil {
 		ours = slices.Collect(maps.Values(k.ids))
 	}
-	index, tunnels, err := inspect(d.NIC, d.Tunnels, ours)
-	if d.TunnelOff != nil {
-		err = d.TunnelOff
+	tunnels, obstacle := inspectTunnels(d, ours)
+	if k == nil {
+		return obstacle
 	}
-	if err == nil && k != nil {
-		err = c.underlay.keep(k, index, tunnels)
-	}
-	if err != nil {
+	if err := c.underlay.keep(k, index, tunnels); err != nil {
 		c.underlay.close(k)
+		return err
 	}
-	return err
+	return cmp.Or(obstacle, c.prover.err())
 }
 
 // keep leaves the programs on exactly these devices, which are names by index.
-func (c *Cache) keep(want map[int]string) error {
+func (c *Cache) keep(d Devices, want map[int]string) error {
 	for index := range c.links {
 		if want[index] == "" {
 			c.detach(index)
@@ -353,7 +292,7 @@ func (c *Cache) keep(want map[int]string) error {
 		if c.links[index] != nil {
 			continue
 		}
-		if err := c.attach(index); errors.Is(err, unix.ENODEV) { // its workload has just ended
+		if err := c.attach(d, index); errors.Is(err, unix.ENODEV) { // its workload has just ended
 			c.detach(index)
 		} else if err != nil {
 			return fmt.Errorf("device %s: %w", name, err)
@@ -362,8 +301,8 @@ func (c *Cache) keep(want map[int]string) error {
 	return nil
 }
 
-func (c *Cache) attach(index int) error {
-	k, err := c.open()
+func (c *Cache) attach(d Devices, index int) error {
+	k, err := c.open(d)
 	if err != nil {
 		return err
 	}
@@ -379,17 +318,30 @@ func (c *Cache) attach(index int) error {
 }
 
 // open loads the programs unless they are loaded.
-func (c *Cache) open() (*kernel, error) {
+func (c *Cache) open(d Devices) (*kernel, error) {
 	if k := c.kernel.Load(); k != nil {
 		return k, nil
 	}
-	k, err := openKernel(c.tuning)
+	k, err := openKernel(c.opt.Logger, c.tuning, d)
 	if err != nil {
 		return nil, err
 	}
 	c.kernel.Store(k)
-	reconcile.Wake(c.loaded)
+	ctx, cancel := context.WithCancel(context.Background())
+	c.endWork = cancel
+	c.working.Go(func() { c.opt.Part.Do(func() { k.keeper.run(sweepLifetimes * c.tuning.lifetime) }) })
+	if c.opt.FastTunnel {
+		c.working.Go(func() { c.opt.Part.Do(func() { c.keepProving(ctx, k) }) })
+	}
 	return k, nil
+}
+
+func (c *Cache) keepProving(ctx context.Context, k *kernel) {
+	for backoff.Sleep(ctx, proveEvery) {
+		if err := c.prover.round(ctx, k); err != nil {
+			c.opt.Logger.Debug("flow cache: peers not probed", "err", err)
+		}
+	}
 }
 
 func (c *Cache) detach(index int) {

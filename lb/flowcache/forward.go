@@ -19,52 +19,89 @@ func (a *assembler) forward() {
 	a.branch(skbTagged, asm.Word, asm.JNE, 0, slowOther)
 	a.branch(skbMark, asm.Word, asm.JNE, 0, slowRules)
 	a.load(asm.R0, skbProtocol, asm.Word)
-	a.forTCP(0, slowOther, a.forwardTCP)
+	a.forEach(kinds, 0, slowOther, a.forwardKind)
 
-	for result, label := range [...]string{notTCP: slowOther, brief: slowBrief, byRules: slowRules} {
+	for result, label := range [...]string{otherProtocol: slowOther, brief: slowBrief, byRules: slowRules} {
 		a.label(label)
-		a.count(outcome(result))
+		if !a.onNIC { // most of its packets are for the host
+			a.count(outcome(result))
+		}
 		a.jump(next)
 	}
 }
 
-func (a *assembler) forwardTCP() {
-	unusual, cold, miss, resumed := a.local("unusual"), a.local("cold"), a.local("miss"), a.local("resumed")
-	a.needUsual(unusual)
+// edge is forward for the NIC, where it runs after decap.
+func (a *assembler) edge() {
+	a.onNIC = true
+	a.needIndex(skbTCIndex, offeredIn, "unoffered")
+	a.jump(next)
+	a.label("unoffered")
+	a.forward()
+}
+
+func (a *assembler) forwardKind() {
+	unknown, moved, unusual := a.local("unknown"), a.local("moved"), a.local("unusual")
+	cold, miss, watch := a.local("cold"), a.local("miss"), a.local("watch")
+	a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
+	a.set(mayLearn, 1, asm.Word)
 	a.measure(0)
-	a.findEntry(cold, miss, resumed)
-	a.same(entry.plus(entryIn), skbIfindex, 4, miss)
-	a.needFlag(entry, confirmed, slowBrief)
+	a.lookUp(regFound, a.local(entriesMap), a.packetKey(), unknown)
+	a.same(found(entryIn), skbIfindex, 4, moved)
+	if a.transport == tcp {
+		a.needUsual(unusual)
+		a.follow(0)
+	}
+	a.needEntry(cold, miss)
+	a.needFlag(entry, confirmed, watch)
+	if a.transport == tcp {
+		a.skipConntrack(miss)
+	}
 	a.countService(0, miss)
-	if a.fastTunnel {
+	a.send()
+
+	a.label(unknown)
+	a.label(moved)
+	if a.transport == tcp {
+		a.needUsual(slowBrief)
+	}
+	a.needBusy(slowBrief)
+	a.noteArrival()
+	a.jump(slowRules)
+
+	if a.transport == tcp {
+		a.label(unusual)
+		a.interrupt(watch)
+	}
+
+	a.label(cold)
+	a.needBusy(watch)
+	a.label(miss)
+	if a.transport == tcp {
+		a.needAdvanced(watch)
+	}
+	a.noteArrival()
+	a.jump(slowRules)
+
+	// The packet teaches nothing, but its rules may still end the entry.
+	a.label(watch)
+	a.set(mayLearn, 0, asm.Word)
+	a.noteArrival()
+	a.jump(slowBrief)
+}
+
+// send ends the program for a packet with an entry.
+func (a *assembler) send() {
+	bypasses := a.fastTunnel && a.transport == tcp
+	if bypasses {
 		a.acceptOffer()
 	}
 	a.needFlag(entry, rewritten, a.local("send"))
 	a.rewrite()
 	a.label(a.local("send"))
-	if a.fastTunnel {
+	if bypasses {
 		a.encapsulate()
 	}
 	a.redirect(entry.plus(entryOut), fast)
-
-	a.label(cold)
-	a.needBusy(slowBrief)
-	a.label(miss)
-	a.noteArrival()
-	a.jump(slowRules)
-
-	a.label(unusual)
-	a.interrupt()
-
-	a.label(resumed)
-	a.resume()
-}
-
-// needUsual jumps for a segment that opens or ends a connection, or closes its window.
-func (a *assembler) needUsual(otherwise string) {
-	a.load(asm.R0, packet.plus(a.tcp+tcpFlags), asm.Byte)
-	a.emit(asm.And.Imm(asm.R0, fin|syn|rst|ack), asm.JNE.Imm(asm.R0, ack, otherwise))
-	a.branch(packet.plus(a.tcp+tcpWindow), asm.Half, asm.JEq, 0, otherwise)
 }
 
 // measure computes the size of the frame at an offset, or of each frame that the kernel will split it into.
@@ -73,19 +110,24 @@ func (a *assembler) measure(offset int32) {
 	a.emit(asm.Sub.Imm(asm.R0, offset))
 	a.load(asm.R1, skbGSOSize, asm.Word)
 	a.emit(asm.JEq.Imm(asm.R1, 0, a.local("measured")))
-	a.load(asm.R0, packet.plus(a.tcp+tcpOffset), asm.Byte)
-	a.emit(asm.RSh.Imm(asm.R0, 4), asm.LSh.Imm(asm.R0, 2)) // the length of the TCP header
-	a.emit(asm.Add.Imm(asm.R0, int32(a.tcp-atFrame)), asm.Add.Reg(asm.R0, asm.R1))
+	a.transportLength(asm.R0)
+	a.emit(asm.Add.Imm(asm.R0, int32(a.ports-atFrame)), asm.Add.Reg(asm.R0, asm.R1))
 	a.label(a.local("measured"))
 	a.store(frameSize, asm.R0, asm.Word)
 }
 
-// findEntry copies the entry that is valid for the packet. It jumps to cold if the connection had none recently, and
-// to resumed if this direction has sent a reset.
-func (a *assembler) findEntry(cold, miss, resumed string) {
-	a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
-	a.lookUp(regFound, a.local(entriesMap), a.packetKey(), cold)
-	a.branch(found(entryFlags), asm.Half, asm.JSet, sentReset, resumed)
+// transportLength loads that of the header of TCP or UDP.
+func (a *assembler) transportLength(to asm.Register) {
+	if a.transport == udp {
+		a.emit(asm.Mov.Imm(to, int32(udp.length)))
+		return
+	}
+	a.load(to, packet.plus(a.ports+tcpOffset), asm.Byte)
+	a.emit(asm.RSh.Imm(to, 4), asm.LSh.Imm(to, 2))
+}
+
+// needEntry copies the entry that was found, if it is valid for the packet. It jumps to cold if it expired long ago.
+func (a *assembler) needEntry(cold, miss string) {
 	a.load(asm.R0, found(atExpiry), asm.DWord)
 	a.emit(asm.LoadImm(asm.R1, int64(a.lifetime), asm.DWord), asm.Add.Reg(asm.R0, asm.R1), asm.JGE.Reg(regNow, asm.R0, cold))
 
@@ -125,23 +167,23 @@ func (a *assembler) rewrite() {
 	a.copy(packet, entry.plus(entryOutLink), linkBytes)
 	a.copy(packet.plus(a.ttl), entry.plus(entryOutTTL), 1)
 	a.copy(a.packetKey(), entry.plus(entryOutKey), a.keyBytes())
-	ports := a.tcp - atFrame
+	ports := a.ports - atFrame
 	if a.version == ipv4 {
 		a.updateIPChecksum()
 		a.write(0, packet.plus(atFrame), ports+4, 0)
 	} else {
 		// A NIC may have summed the packet (CHECKSUM_COMPLETE). No checksum in this header makes up for its changes.
 		a.write(0, packet.plus(atFrame), ethernetLen, 0)
-		a.write(ethernetLen, packet.plus(atIP), a.tcp-atIP, unix.BPF_F_RECOMPUTE_CSUM)
+		a.write(ethernetLen, packet.plus(atIP), a.ports-atIP, unix.BPF_F_RECOMPUTE_CSUM)
 	}
 
 	a.needFlag(entry, translated, a.local("rewritten"))
-	a.updateTCPChecksum(entryAddrDiff, unix.BPF_F_PSEUDO_HDR)
+	a.updateChecksum(entryAddrDiff, unix.BPF_F_PSEUDO_HDR)
 	a.needFlag(entry, newPort, a.local("rewritten"))
 	if a.version == ipv6 {
-		a.write(ports, packet.plus(a.tcp), 4, 0)
+		a.write(ports, packet.plus(a.ports), 4, 0)
 	}
-	a.updateTCPChecksum(entryPortDiff, 0)
+	a.updateChecksum(entryPortDiff, 0)
 	a.label(a.local("rewritten"))
 }
 
@@ -155,29 +197,42 @@ func (a *assembler) updateIPChecksum() {
 	a.store(packet.plus(atIP+ipChecksum), asm.R0, asm.Half)
 }
 
-func (a *assembler) updateTCPChecksum(diff int16, flags int32) {
+// updateChecksum adds a difference of the entry to the checksum of TCP or UDP.
+func (a *assembler) updateChecksum(diff int16, flags int32) {
+	if a.transport == udp {
+		flags |= unix.BPF_F_MARK_MANGLED_0 // zero means none (RFC 768)
+	}
 	a.load(asm.R4, entry.plus(diff), asm.Word)
-	a.emit(asm.Mov.Reg(asm.R1, regSKB), asm.Mov.Imm(asm.R2, int32(a.tcp-atFrame+tcpChecksum)),
-		asm.Mov.Imm(asm.R3, 0), asm.Mov.Imm(asm.R5, flags), asm.FnL4CsumReplace.Call(), asm.JNE.Imm(asm.R0, 0, drop))
+	a.emit(asm.Mov.Imm(asm.R3, 0))
+	a.replaceInChecksum(flags)
 }
 
-// needBusy counts the packet, and jumps while its connection has sent few. To learn and repair those would cost more
-// than it saves. A counter has a tag in its upper 24 bits; connections that share one part in the next period.
+// replaceInChecksum takes R3 out of that checksum, and adds R4.
+func (a *assembler) replaceInChecksum(flags int32) {
+	a.emit(asm.Mov.Reg(asm.R1, regSKB), asm.Mov.Imm(asm.R2, int32(a.ports-atFrame+a.checksum)),
+		asm.Mov.Imm(asm.R5, flags), asm.FnL4CsumReplace.Call(), asm.JNE.Imm(asm.R0, 0, drop))
+}
+
+// needBusy counts the packet, and jumps while its connection has sent few. To learn those and prepare conntrack for
+// them would cost more than it saves. A counter has a tag in its upper 24 bits; connections that share one part in the
+// next period.
 func (a *assembler) needBusy(otherwise string) {
-	const periodShift = 28 // 268 ms
-	a.lookUpOwn(regFound, gateMap)
+	const periodShift = 30 // 1.07 s
+	tagged, busy := a.unique("tagged"), a.unique("busy")
+	counter := place{asm.R4, 0}
+	a.lookUpOwn(counter.base, gateMap)
 	a.hashKey(a.packetKey())
 	a.emit(asm.Mov.Reg(asm.R0, regNow), asm.RSh.Imm(asm.R0, periodShift), asm.Add.Reg(asm.R2, asm.R0), asm.Mul.Reg(asm.R2, asm.R3))
-	a.emit(asm.Mov.Reg(asm.R0, asm.R2), asm.RSh.Imm(asm.R0, 64-gateBits), asm.LSh.Imm(asm.R0, 2), asm.Add.Reg(regFound, asm.R0))
+	a.emit(asm.Mov.Reg(asm.R0, asm.R2), asm.RSh.Imm(asm.R0, 64-gateBits), asm.LSh.Imm(asm.R0, 2), asm.Add.Reg(counter.base, asm.R0))
 	a.emit(asm.RSh.Imm(asm.R2, 20), asm.And.Imm32(asm.R2, ^0xff)) // the tag
 
-	a.load(asm.R0, found(0), asm.Word)
-	a.emit(asm.Xor.Reg(asm.R0, asm.R2), asm.JLE.Imm(asm.R0, 0xff, a.local("tagged")), asm.Mov.Imm(asm.R0, 0))
-	a.label(a.local("tagged"))
-	a.emit(asm.JGE.Imm(asm.R0, a.busyPackets, a.local("busy")), asm.Add.Imm(asm.R0, 1), asm.Or.Reg(asm.R2, asm.R0))
-	a.store(found(0), asm.R2, asm.Word)
+	a.load(asm.R0, counter, asm.Word)
+	a.emit(asm.Xor.Reg(asm.R0, asm.R2), asm.JLE.Imm(asm.R0, 0xff, tagged), asm.Mov.Imm(asm.R0, 0))
+	a.label(tagged)
+	a.emit(asm.JGE.Imm(asm.R0, a.busyPackets, busy), asm.Add.Imm(asm.R0, 1), asm.Or.Reg(asm.R2, asm.R0))
+	a.store(counter, asm.R2, asm.Word)
 	a.jump(otherwise)
-	a.label(a.local("busy"))
+	a.label(busy)
 }
 
 func (a *assembler) noteArrival() {
@@ -185,44 +240,23 @@ func (a *assembler) noteArrival() {
 	a.store(cpu(cpuGeneration), asm.R1, asm.Word)
 	a.copy(cpu(cpuIn), skbIfindex, 4)
 	a.copy(cpu(cpuSize), frameSize, 4)
-	a.copy(cpu(cpuHeaders), packet, a.tcp+tcpLen)
-	a.set(skbTCIndex, noted, asm.Word)
+	a.copy(cpu(cpuLearn), mayLearn, 4)
+	a.copy(cpu(cpuHeaders), packet, a.ports+a.length)
+	a.handOn(noted, cpu(cpuIndex))
 }
 
-// interrupt ends the entry of an unusual segment. The next connection with these ports may be refused, or get another
-// backend.
-func (a *assembler) interrupt() {
-	ends, remove := a.local("ends"), a.local("remove")
-	a.lookUp(regFound, a.local(entriesMap), a.packetKey(), slowBrief)
-	a.same(found(entryIn), skbIfindex, 4, slowBrief)
-	a.branch(packet.plus(a.tcp+tcpFlags), asm.Byte, asm.JSet, fin|syn|rst, ends)
-	// Conntrack must see the window open again, or it shortens the connection's timeout for good.
-	a.set(found(atSeal), 0, asm.DWord)
-	a.jump(slowBrief)
-
-	a.label(ends)
-	// It must also see the other end's response, to follow the closing handshake.
-	a.reverseKey(found(entryOutKey))
-	a.lookUp(asm.R1, a.local(entriesMap), reverse, a.local("reset"))
-	a.set(place{asm.R1, atSeal}, 0, asm.DWord)
-	a.label(a.local("reset"))
-	a.load(asm.R0, packet.plus(a.tcp+tcpFlags), asm.Byte)
-	a.emit(asm.And.Imm(asm.R0, rst), asm.JEq.Imm(asm.R0, 0, remove))
-	a.report(found(0), a.packetKey(), wasReset)
-	a.set(found(atSeal), 0, asm.DWord)
-	a.set(found(entryFlags), sentReset, asm.Half)
-	a.jump(slowBrief)
-
-	a.label(remove)
-	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), a.packetKey())
-	a.jump(slowBrief)
+// handOn gives the packet a tc_index of a kind, with a serial number that ties it to what is stored beside a copy.
+func (a *assembler) handOn(kind int32, copied place) {
+	a.load(asm.R0, cpu(cpuSerial), asm.Word)
+	a.emit(asm.Add.Imm(asm.R0, 1), asm.And.Imm(asm.R0, serialBits))
+	a.store(cpu(cpuSerial), asm.R0, asm.Word)
+	a.emit(asm.Or.Imm(asm.R0, kind))
+	a.store(copied, asm.R0, asm.Word)
+	a.store(skbTCIndex, asm.R0, asm.Word)
 }
 
-// resume reports a connection that goes on after a reset. That was a stray one, and its receiver has ignored it.
-func (a *assembler) resume() {
-	a.same(found(entryIn), skbIfindex, 4, a.local("miss"))
-	a.reverseKey(found(entryOutKey))
-	a.report(found(0), a.packetKey(), goesOn)
-	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), a.packetKey())
-	a.jump(slowBrief)
+// needIndex jumps unless a value of tc_index is of this kind.
+func (a *assembler) needIndex(index place, kind int32, otherwise string) {
+	a.load(asm.R0, index, asm.Word)
+	a.emit(asm.And.Imm(asm.R0, kindBits), asm.JNE.Imm(asm.R0, kind, otherwise))
 }

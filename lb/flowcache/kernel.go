@@ -4,40 +4,66 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"sync"
 
 	"github.com/cilium/ebpf"
+
+	"nodenet/lb/nft"
 )
 
-// Usage is the traffic to and from one address and port of a service. Bytes include the IP headers.
+// Service is the destination that clients connect to.
+type Service struct {
+	Protocol uint8 // TCP or UDP
+	netip.AddrPort
+}
+
+// Usage is the traffic to and from a service. Bytes include the IP headers.
 type Usage struct{ Packets, Bytes uint64 }
 
-// kernel is the loaded programs and their maps. It is safe for concurrent use; after close, its methods do nothing.
+// kernel is the loaded programs with their maps and rules. It is safe for concurrent use; after close, its methods do
+// nothing.
 type kernel struct {
-	ids map[string]ebpf.ProgramID // by the names of the programs
+	ids    map[string]ebpf.ProgramID // by the names of the programs
+	keeper *keeper
 
 	mu         sync.Mutex
 	objects    *ebpf.Collection // nil after close
+	rules      *nft.Conn        // owns the table
 	generation uint32
-	counted    map[netip.AddrPort]Usage // the values of the maps "vips" at the last reading
+	counted    map[Service]Usage // the values of the maps "vips" at the last reading
 }
 
-func openKernel(t tuning) (*kernel, error) {
+func openKernel(log *slog.Logger, t tuning, d Devices) (*kernel, error) {
 	objects, err := load(t)
 	if err != nil {
 		return nil, err
 	}
-	k := &kernel{objects: objects, ids: map[string]ebpf.ProgramID{}, counted: map[netip.AddrPort]Usage{}}
-	for name, p := range objects.Programs {
+	k := &kernel{objects: objects, ids: map[string]ebpf.ProgramID{}, counted: map[Service]Usage{}}
+	if err := k.complete(log, d); err != nil {
+		k.close()
+		return nil, err
+	}
+	return k, nil
+}
+
+func (k *kernel) complete(log *slog.Logger, d Devices) (err error) {
+	for name, p := range k.objects.Programs {
 		info, err := p.Info()
 		if err != nil {
-			objects.Close()
-			return nil, fmt.Errorf("identify eBPF programs: %w", err)
+			return fmt.Errorf("identify eBPF programs: %w", err)
 		}
 		k.ids[name], _ = info.ID() // all kernels with TCX have one
 	}
-	return k, nil
+	if k.rules, err = nft.Open(); err != nil {
+		return err
+	}
+	if err := k.setRules(d); err != nil {
+		return err
+	}
+	k.keeper, err = openKeeper(log, k.objects.Maps)
+	return err
 }
 
 // use calls f unless the kernel is nil or closed.
@@ -55,8 +81,27 @@ func (k *kernel) use(f func() error) error {
 
 func (k *kernel) close() {
 	_ = k.use(func() error { // it returns no error
+		if k.keeper != nil {
+			k.keeper.close()
+		}
+		if k.rules != nil {
+			_ = k.rules.Close()
+		}
 		k.objects.Close()
 		k.objects = nil
+		return nil
+	})
+}
+
+// errRules is a failure that may pass: the table of the last daemon or of the last use may still be there.
+var errRules = errors.New("table " + TableName + " is missing")
+
+// setRules replaces the table.
+func (k *kernel) setRules(d Devices) error {
+	return k.use(func() error {
+		if err := k.rules.Apply(nft.Ops{Replace: []nft.TableSpec{table(d)}}); err != nil {
+			return fmt.Errorf("%w: %w", errRules, err)
+		}
 		return nil
 	})
 }
@@ -96,47 +141,57 @@ func (k *kernel) tally() (sum tally, err error) {
 	return sum, err
 }
 
-// takeCached returns the connections that were reported since the last call.
-func (k *kernel) takeCached() (map[Connection]event, error) {
-	taken := map[Connection]event{}
-	return taken, k.use(func() error {
-		for _, v := range versions {
-			m := k.objects.Maps[cachedMap+v.suffix]
-			keys, err := keysOf(m)
-			if err != nil {
-				return err
-			}
-			for _, key := range keys {
-				var state uint32
-				if err := m.LookupAndDelete(key, &state); err != nil {
-					return fmt.Errorf("take a cached connection: %w", err)
-				}
-				taken[v.connection(key)] = event(state)
-			}
+// peers returns those that the programs want to send to, and whether they have done so since setPeer.
+func (k *kernel) peers() (map[netip.Addr]bool, error) {
+	used := map[netip.Addr]bool{}
+	return used, k.use(func() error {
+		var key [4]byte
+		var value [peerBytes]byte
+		each := k.objects.Maps[peersMap].Iterate()
+		for each.Next(&key, &value) {
+			used[netip.AddrFrom4(key)] = value[peerUsed] != 0
+		}
+		if err := each.Err(); err != nil {
+			return fmt.Errorf("list peers: %w", err)
 		}
 		return nil
 	})
 }
 
+// setPeer says whether packets to a known peer may skip the tunnel.
+func (k *kernel) setPeer(peer netip.Addr, proven bool) {
+	var value [peerBytes]byte
+	if proven {
+		value[peerProven] = 1
+	}
+	if err := k.use(func() error { return k.objects.Maps[peersMap].Put(peer.As4(), value) }); err != nil {
+		k.deletePeer(peer) // no earlier proof may stay
+	}
+}
+
+func (k *kernel) deletePeer(peer netip.Addr) {
+	_ = k.use(func() error { return k.objects.Maps[peersMap].Delete(peer.As4()) }) // fails only if it is gone
+}
+
 // takeUsage returns the traffic of services since the last call. With prune, it frees the counters of idle ones.
-func (k *kernel) takeUsage(prune bool) (map[netip.AddrPort]Usage, error) {
-	grown := map[netip.AddrPort]Usage{}
+func (k *kernel) takeUsage(prune bool) (map[Service]Usage, error) {
+	grown := map[Service]Usage{}
 	return grown, k.use(func() error {
 		var errs []error
-		for _, v := range versions {
-			m := k.objects.Maps[servicesMap+v.suffix]
-			keys, err := keysOf(m)
+		for _, of := range kinds {
+			keys, err := keysOf(k.objects.Maps[of.local(servicesMap)])
 			errs = append(errs, err)
 			for _, key := range keys {
-				errs = append(errs, k.readUsage(m, key, prune, grown))
+				errs = append(errs, k.readUsage(of, key, prune, grown))
 			}
 		}
 		return errors.Join(errs...)
 	})
 }
 
-func (k *kernel) readUsage(m *ebpf.Map, key []byte, prune bool, grown map[netip.AddrPort]Usage) error {
-	service := addrPort(key[:len(key)-2], key[len(key)-2:])
+func (k *kernel) readUsage(of kind, key []byte, prune bool, grown map[Service]Usage) error {
+	m := k.objects.Maps[of.local(servicesMap)]
+	service := Service{of.number, addrPort(key[:len(key)-2], key[len(key)-2:])}
 	was := k.counted[service]
 	now, err := sumUsage(m.Lookup, key)
 	if err != nil {
@@ -168,7 +223,7 @@ func sumUsage(lookUp func(key, values any) error, key []byte) (sum Usage, _ erro
 	return sum, nil
 }
 
-// keysOf lists a map from which the programs delete nothing.
+// keysOf lists a map. If the programs delete keys meanwhile, it repeats some, and may miss others.
 func keysOf(m *ebpf.Map) (keys [][]byte, _ error) {
 	key, err := m.NextKeyBytes(nil)
 	for key != nil && len(keys) < int(m.MaxEntries()) {
@@ -179,14 +234,4 @@ func keysOf(m *ebpf.Map) (keys [][]byte, _ error) {
 		return nil, fmt.Errorf("list an eBPF map: %w", err)
 	}
 	return keys, nil
-}
-
-func (v version) connection(key []byte) Connection {
-	n := v.addrBytes()
-	return Connection{addrPort(key[:n], key[2*n:]), addrPort(key[n:2*n], key[2*n+2:])}
-}
-
-func addrPort(addr, port []byte) netip.AddrPort {
-	a, _ := netip.AddrFromSlice(addr)
-	return netip.AddrPortFrom(a, binary.BigEndian.Uint16(port))
 }

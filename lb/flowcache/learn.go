@@ -1,19 +1,8 @@
 package flowcache
 
 import (
-	"fmt"
-
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
-)
-
-// event is a value in the map "cached": what a connection did last.
-type event uint32
-
-const (
-	isOpen event = iota
-	wasReset
-	goesOn // after a reset, which its receiver must have ignored
 )
 
 // arrived is the copy of the headers with which the last packet arrived on this processor.
@@ -22,26 +11,58 @@ var arrived = cpu(cpuHeaders)
 // learn creates an entry for a packet that leaves after the slow path. The kernel takes a packet from one interface to
 // the next without a break, so it is the last arrival on this processor. If it waited in between, the two differ.
 func (a *assembler) learn() {
-	a.branch(skbTCIndex, asm.Word, asm.JNE, noted, next)
-	a.set(skbTCIndex, 0, asm.Word)
-	a.needPlain(next)
-	a.branch(skbPriority, asm.Word, asm.JNE, 0, next)
+	a.branch(skbTCIndex, asm.Word, asm.JEq, echo, drop)
+	a.needIndex(skbTCIndex, noted, next)
+	a.takeIndex()
 	a.lookUpOwn(regCPU, cpuMap)
+	a.same(handedOn, cpu(cpuIndex), 4, next)
 	a.load(asm.R0, skbProtocol, asm.Word)
-	a.forTCP(0, next, func() {
-		a.same(packet.plus(atIP), arrived.plus(atIP), a.ttl-atIP, next)
-		a.same(packet.plus(a.tcp+tcpSequence), arrived.plus(a.tcp+tcpSequence), tcpChecksum-tcpSequence, next)
-		a.beginEntry()
-		a.learnTranslation()
-		a.learnRouting()
-		if a.fastTunnel {
-			a.learnTunnel()
-		}
-		a.confirm()
-		a.save(a.local(entriesMap), arrived.plus(a.key), entry, a.entryBytes())
-		a.count(learned)
-		a.jump(next)
-	})
+	a.forEach(kinds, 0, next, a.learnKind)
+}
+
+func (a *assembler) learnKind() {
+	vetoed := a.local("vetoed")
+	a.same(packet.plus(a.protocol), arrived.plus(a.protocol), 1, next)
+	a.needPlain(vetoed)
+	a.branch(skbPriority, asm.Word, asm.JNE, 0, vetoed)
+	a.branch(cpu(cpuLearn), asm.Word, asm.JEq, 0, next)
+	a.same(packet.plus(atIP), arrived.plus(atIP), a.ttl-atIP, next)
+	a.same(packet.plus(a.ports+4), arrived.plus(a.ports+4), a.checksum-4, next) // between the ports and the checksum
+	a.beginEntry()
+	a.learnTranslation()
+	a.learnRouting()
+	if a.fastTunnel && a.transport == tcp {
+		a.learnTunnel()
+	}
+	a.findRecord(vetoed)
+	a.confirm()
+	a.finish(arrived.plus(a.key), entry, a.entryBytes())
+	a.copy(place{regRecord, 0}, entry, a.entryBytes())
+	a.count(learned)
+	a.jump(next)
+
+	a.label(vetoed)
+	a.lookUp(regFound, a.local(entriesMap), arrived.plus(a.key), next)
+	a.removeBoth(arrived.plus(a.key))
+	a.jump(next)
+}
+
+// findRecord makes regRecord point to the place of the new entry in the map. It jumps if the key belongs to a
+// connection with another translation.
+func (a *assembler) findRecord(replaced string) {
+	create, done := a.local("create"), a.local("record")
+	key := arrived.plus(a.key)
+	a.lookUp(regRecord, a.local(entriesMap), key, create)
+	a.same(place{regRecord, entryOutKey}, entry.plus(entryOutKey), a.keyBytes(), replaced)
+	a.jump(done)
+
+	a.label(create)
+	if a.transport == tcp {
+		a.beginProgress()
+	}
+	a.update(a.local(entriesMap), key, entry, unix.BPF_NOEXIST)
+	a.lookUp(regRecord, a.local(entriesMap), key, next)
+	a.label(done)
 }
 
 func (a *assembler) beginEntry() {
@@ -80,11 +101,11 @@ func (a *assembler) learnTranslation() {
 	a.label(sums)
 	a.setFlags(rewritten | translated)
 	a.checksumDiff(entryAddrDiff, a.key, 2*a.addrBytes())
-	a.same(arrived.plus(a.tcp), packet.plus(a.tcp), 4, a.local("ports"))
+	a.same(arrived.plus(a.ports), packet.plus(a.ports), 4, a.local("ports"))
 	a.jump(done)
 	a.label(a.local("ports"))
 	a.setFlags(newPort)
-	a.checksumDiff(entryPortDiff, a.tcp, 4)
+	a.checksumDiff(entryPortDiff, a.ports, 4)
 	a.label(done)
 }
 
@@ -117,23 +138,24 @@ func (a *assembler) learnRouting() {
 }
 
 // confirm lets the entry forward if the other direction mirrors it: a bridge sends frames for unknown MACs to all its
-// ports. The daemon must also have room to hear of the connection.
+// ports. TCP also needs a grant.
 func (a *assembler) confirm() {
-	done, counters := a.local("confirmed"), a.local("counters")
+	done, again, counters := a.local("confirmed"), a.local("again"), a.local("counters")
 	was := arrived.plus(a.key)
 	a.reverseKey(a.packetKey())
 	a.lookUp(regFound, a.local(entriesMap), reverse, done)
-	a.branch(found(entryFlags), asm.Half, asm.JSet, sentReset, done)
 	a.same(found(entryIn), entry.plus(entryOut), 4, done)
 	a.same(found(entryOut), entry.plus(entryIn), 4, done)
 	a.sameEndpoint(a.source(found(entryOutKey)), a.destination(was), done)
 	a.sameEndpoint(a.destination(found(entryOutKey)), a.source(was), done)
-	a.report(entry, was, isOpen)
-	a.emit(asm.JNE.Imm(asm.R0, 0, done))
+	if a.transport == tcp {
+		a.needGrant(again)
+	}
 	a.setFlags(confirmed)
-
 	a.branch(found(entryFlags), asm.Half, asm.JSet, confirmed, counters)
-	a.set(found(atSeal), 0, asm.DWord) // the other direction is learned again, and then confirmed
+
+	a.label(again)
+	a.void(found(0)) // the other direction is learned again, and then confirmed
 
 	a.label(counters)
 	a.needFlag(entry, translated, done)
@@ -148,21 +170,19 @@ func (a *assembler) reverseKey(outKey place) {
 	a.copyEndpoint(a.destination(reverse), a.source(outKey))
 }
 
-// report puts a connection into the map "cached", after reverseKey. Both directions use the key of the one that arrives
-// by the lower interface index. It leaves 0 in R0 if it succeeds.
-func (a *assembler) report(of, key place, e event) {
-	chosen := a.local(fmt.Sprint("report", e))
-	a.set(argument, int32(e), asm.Word)
-	a.load(asm.R0, of.plus(entryIn), asm.Word)
-	a.load(asm.R1, of.plus(entryOut), asm.Word)
-	a.emit(asm.JGT.Reg(asm.R0, asm.R1, chosen))
-	a.copy(reverse, key, a.keyBytes())
-	a.label(chosen)
-	if e == isOpen {
-		a.lookUp(asm.R1, a.local(cachedMap), reverse, a.local("first"))
-		a.branch(place{asm.R1, 0}, asm.Word, asm.JEq, int32(isOpen), a.local("first"))
-		a.set(argument, int32(goesOn), asm.Word)
-		a.label(a.local("first"))
-	}
-	a.update(a.local(cachedMap), reverse, argument, unix.BPF_ANY)
+// removeBoth deletes the entry that was found for a key, and that of the other direction.
+func (a *assembler) removeBoth(key place) {
+	a.reverseKey(found(entryOutKey))
+	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), reverse)
+	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), key)
+}
+
+// voidBoth voids the entry that was found, and that of the other direction.
+func (a *assembler) voidBoth() {
+	done := a.unique("voided")
+	a.void(found(0))
+	a.reverseKey(found(entryOutKey))
+	a.lookUp(asm.R1, a.local(entriesMap), reverse, done)
+	a.void(place{asm.R1, 0})
+	a.label(done)
 }

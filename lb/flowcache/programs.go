@@ -7,41 +7,49 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
+
+	"nodenet/lb/flowcache/window"
 )
 
 // tuning is what the programs are assembled with.
 type tuning struct {
 	lifetime    time.Duration // of entries and routes
-	busyPackets int32         // in a quarter of a second, from which a connection is learned
+	busyPackets int32         // in a second, from which a connection is learned
 	fastTunnel  bool          // with the programs for a NIC
 }
 
-// The maps. The last four exist for each IP version.
+// The maps.
 const (
 	generationMap = "epoch"
 	cpuMap        = "cpu"
 	gateMap       = "gate"
+	requestsMap   = "asks"    // a ring of the keys that need a grant
 	tunnelsMap    = "tunnels" // the interfaces that the programs may bypass
 	offersMap     = "offers"
+	peersMap      = "peers" // the other ends of tunnels, see proof.go
 
+	// These exist for each kind of connection that needs them.
 	entriesMap  = "flows"
-	routesMap   = "routes"
-	cachedMap   = "cached" // the connections whose conntrack entries need repair, each with an event
-	servicesMap = "vips"   // packets and bytes by the address and port that clients connected to
+	grantsMap   = "grant"
+	routesMap   = "route"
+	servicesMap = "vips" // packets and bytes by the address and port that clients connected to
 )
 
-// Sizes of maps. The least recently used entries and routes make room. If another map is full, nothing new is cached.
+// Sizes of maps. The least recently used routes make room. If another map is full, nothing new is cached.
 const (
 	mostEntries  = 8192
-	mostServices = 1024
+	mostServices = mostEntries / 2 // a masqueraded connection takes one too
 	mostTunnels  = 256
+	mostPeers    = 256
+	requestBytes = 1 << 16 // of the ring
 )
 
 // The programs.
 const (
 	forwardProgram = "forward" // packets that arrive by a port or tunnel
 	learnProgram   = "learn"   // and that leave by one
-	decapProgram   = "decap"   // packets that arrive by the NIC
+	edgeProgram    = "edge"    // forward on the NIC
+	decapProgram   = "decap"   // packets of tunnels that arrive by the NIC
 	sentProgram    = "sent"    // and that leave by it
 )
 
@@ -57,6 +65,9 @@ func load(t tuning) (*ebpf.Collection, error) {
 	addMap := func(name string, kind ebpf.MapType, key, value int16, most uint32) {
 		s.Maps[name] = &ebpf.MapSpec{Name: "nodenet_" + name, Type: kind, KeySize: uint32(key), ValueSize: uint32(value),
 			MaxEntries: most}
+		if kind == ebpf.Hash || kind == ebpf.PerCPUHash {
+			s.Maps[name].Flags = unix.BPF_F_NO_PREALLOC
+		}
 	}
 	addProgram := func(name string, write func(*assembler)) {
 		s.Programs[name] = &ebpf.ProgramSpec{Name: "nodenet_" + name, Type: ebpf.SchedCLS, License: "Apache-2.0",
@@ -66,10 +77,13 @@ func load(t tuning) (*ebpf.Collection, error) {
 	addMap(generationMap, ebpf.Array, 4, 4, 1)
 	addMap(cpuMap, ebpf.PerCPUArray, 4, cpuBytes, 1)
 	addMap(gateMap, ebpf.PerCPUArray, 4, 4<<gateBits, 1)
-	for _, v := range versions {
-		addMap(entriesMap+v.suffix, ebpf.LRUHash, v.keyBytes(), v.entryBytes(), mostEntries)
-		addMap(cachedMap+v.suffix, ebpf.Hash, v.keyBytes(), 4, mostEntries/2)
-		addMap(servicesMap+v.suffix, ebpf.PerCPUHash, v.serviceBytes(), 16, mostServices)
+	addMap(requestsMap, ebpf.RingBuf, 0, 0, requestBytes)
+	for _, k := range kinds {
+		addMap(k.local(entriesMap), ebpf.Hash, k.keyBytes(), k.recordBytes(), mostEntries)
+		addMap(k.local(servicesMap), ebpf.PerCPUHash, k.serviceBytes(), 16, mostServices)
+	}
+	for _, k := range tcpKinds {
+		addMap(k.local(grantsMap), ebpf.Hash, k.keyBytes(), grantBytes, mostEntries)
 	}
 	addProgram(forwardProgram, (*assembler).forward)
 	addProgram(learnProgram, (*assembler).learn)
@@ -77,9 +91,11 @@ func load(t tuning) (*ebpf.Collection, error) {
 	if t.fastTunnel {
 		addMap(tunnelsMap, ebpf.Hash, 4, 4, mostTunnels)
 		addMap(offersMap, ebpf.PerCPUArray, 4, 1<<(offerBits+offerShift), 1)
-		for _, v := range versions {
-			addMap(routesMap+v.suffix, ebpf.LRUHash, v.keyBytes(), routeBytes, mostEntries)
+		addMap(peersMap, ebpf.Hash, 4, peerBytes, mostPeers)
+		for _, k := range tcpKinds {
+			addMap(k.local(routesMap), ebpf.LRUHash, k.keyBytes(), routeBytes, mostEntries)
 		}
+		addProgram(edgeProgram, (*assembler).edge)
 		addProgram(decapProgram, (*assembler).decap)
 		addProgram(sentProgram, (*assembler).sent)
 	}
@@ -114,24 +130,37 @@ func (a *assembler) needPlain(otherwise string) {
 	a.branch(skbMark, asm.Word, asm.JNE, 0, otherwise)
 }
 
-// takeIndex moves the packet's tc_index to the stack.
+// takeIndex moves the packet's tc_index to the stack. An echo keeps it, and is marked for the rule that drops it.
 func (a *assembler) takeIndex() {
 	a.copy(handedOn, skbTCIndex, 4)
+	a.emit(asm.JEq.Imm(asm.R0, echo, "echo"))
 	a.set(skbTCIndex, 0, asm.Word)
+	a.jump("taken")
+	a.label("echo")
+	a.set(skbPriority, window.Priority, asm.Word)
+	a.label("taken")
 }
 
-// forTCP writes a body for each IP version. It runs for a TCP packet whose frame is at an offset, with its headers on
+// forEach writes a body for each of some kinds. It runs for a packet whose frame is at an offset, with its headers on
 // the stack, and must end with a jump. R0 has the frame's EtherType.
-func (a *assembler) forTCP(offset int16, otherwise string, body func()) {
+func (a *assembler) forEach(kinds []kind, offset int16, otherwise string, body func()) {
 	for _, v := range versions {
 		a.emit(asm.JEq.Imm(asm.R0, onWire(v.etherType), "ipv"+v.suffix))
 	}
 	a.jump(otherwise)
-	for _, a.version = range versions {
-		a.label(a.local("ipv"))
-		a.readHeaders(packet, offset, a.tcp+tcpLen-atFrame, otherwise)
-		a.needProtocol(a.version, packet, unix.IPPROTO_TCP, otherwise)
-		body()
+	for _, v := range versions {
+		a.label("ipv" + v.suffix)
+		for _, a.kind = range kinds {
+			if a.version != v {
+				continue
+			}
+			other := a.local("other")
+			a.readHeaders(packet, offset, a.ports+a.length-atFrame, other)
+			a.needProtocol(v, packet, int32(a.number), other)
+			body()
+			a.label(other)
+		}
+		a.jump(otherwise)
 	}
 }
 

@@ -26,13 +26,15 @@ import (
 //	a, b, c ─ bridge br ─ routing ─ far
 type host struct {
 	*testing.T
-	taps map[string]int
+	taps    map[string]int
+	sent    map[bool]uint32 // bytes of talk, by whether they came from tap a
+	running *Cache
 }
 
 func newHost(t *testing.T) *host {
 	needs.Root(t, "makes a network namespace")
 	runtime.LockOSThread() // never unlocked: the namespace ends with the thread
-	h := &host{t, map[string]int{}}
+	h := &host{T: t, taps: map[string]int{}, sent: map[bool]uint32{}}
 	h.must(unix.Unshare(unix.CLONE_NEWNET))
 	for _, name := range []string{"a", "b", "c", "far"} {
 		fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
@@ -45,6 +47,7 @@ func newHost(t *testing.T) *host {
 		h.taps[name] = fd
 	}
 	h.sh(`sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+		sysctl -qw net.netfilter.nf_conntrack_tcp_be_liberal=1; ip link set lo up
 		ip link add name br address 02:00:00:00:00:01 type bridge
 		for port in a b c; do ip link set dev $port master br up; done
 		ip link set dev br up; ip link set far address 02:00:00:00:00:01 up
@@ -86,6 +89,8 @@ func (h *host) attach(c *Cache, lifetime time.Duration) *Cache {
 	return h.attachAll(c)
 }
 
+var allLinks = Devices{Bridges: []string{"br"}, Tunnels: []string{"far", "vx"}}
+
 func (h *host) attachAll(c *Cache) *Cache {
 	h.Cleanup(c.close)
 	want := map[int]string{}
@@ -95,7 +100,8 @@ func (h *host) attachAll(c *Cache) *Cache {
 		want[i.Index] = name
 	}
 	needs.Linux(h, 6, 6)
-	h.must(c.keep(want))
+	h.must(c.keep(allLinks, want))
+	h.running = c
 	return c
 }
 
@@ -105,7 +111,7 @@ func (h *host) block() {
 	h.rule("inet", "filter hook prerouting", "drop")
 }
 
-// segment is a frame with TCP, and the tap by which it arrives.
+// segment is a frame with TCP or UDP, and the tap by which it arrives.
 type segment struct {
 	tap             string
 	srcMAC, dstMAC  byte // the last one
@@ -115,33 +121,44 @@ type segment struct {
 	tagged, piece   bool
 	summed, closed  bool // it has its TCP checksum already; its window is zero
 	class           byte // DSCP and ECN
+	seq, acked      uint32
+	udp, unsummed   bool // the latter has no checksum
 }
 
 const filler = "~~~~~~~~" // tells these frames from the kernel's own
 
 func (s segment) bytes() []byte {
 	be, le := binary.BigEndian, binary.NativeEndian
-	tcp := slices.Concat(be.AppendUint16(be.AppendUint16(nil, s.src.Port()), s.dst.Port()),
-		[]byte{0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, s.flags, 1, 0, 0, 0, 0, 0}, bytes.Repeat([]byte(filler[:1]), int(s.size)))
+	tcp := be.AppendUint16(be.AppendUint16(nil, s.src.Port()), s.dst.Port())
+	of := kinds[0].transport
+	if s.udp {
+		of = udp
+		tcp = append(be.AppendUint16(tcp, 8+s.size), 0, 0)
+	} else {
+		tcp = append(be.AppendUint32(be.AppendUint32(tcp, s.seq), s.acked), 5<<4, s.flags, 1, 0, 0, 0, 0, 0)
+	}
+	tcp = append(tcp, bytes.Repeat([]byte(filler[:1]), int(s.size))...)
 	addrs := append(s.src.Addr().AsSlice(), s.dst.Addr().AsSlice()...)
 	if s.closed {
 		tcp[tcpWindow] = 0
 	}
 	// Without offload, the field has the complement of the whole sum. With it, it has the sum of the pseudo header.
-	pseudo := slices.Concat(addrs, []byte{0, unix.IPPROTO_TCP}, be.AppendUint16(nil, uint16(len(tcp))))
-	if s.summed {
-		be.PutUint16(tcp[tcpChecksum:], ^sum(slices.Concat(pseudo, tcp)))
-	} else {
-		be.PutUint16(tcp[tcpChecksum:], sum(pseudo))
+	pseudo := slices.Concat(addrs, []byte{0, of.number}, be.AppendUint16(nil, uint16(len(tcp))))
+	switch {
+	case s.unsummed:
+	case s.summed:
+		be.PutUint16(tcp[of.checksum:], ^sum(slices.Concat(pseudo, tcp)))
+	default:
+		be.PutUint16(tcp[of.checksum:], sum(pseudo))
 	}
-	ip := append([]byte{0x86, 0xdd, 0x60 | s.class>>4, s.class << 4, 0, 0, 0, 0, unix.IPPROTO_TCP, s.ttl}, addrs...)
+	ip := append([]byte{0x86, 0xdd, 0x60 | s.class>>4, s.class << 4, 0, 0, 0, 0, of.number, s.ttl}, addrs...)
 	be.PutUint16(ip[6:], uint16(len(tcp)))
 	gso := byte(unix.VIRTIO_NET_HDR_GSO_TCPV6)
 	if s.piece {
 		ip[8] = unix.IPPROTO_FRAGMENT
 	}
 	if s.src.Addr().Is4() {
-		ip = append([]byte{8, 0, 0x45, s.class, 0, 0, 0, 0, 0x40, 0, s.ttl, unix.IPPROTO_TCP, 0, 0}, addrs...)
+		ip = append([]byte{8, 0, 0x45, s.class, 0, 0, 0, 0, 0x40, 0, s.ttl, of.number, 0, 0}, addrs...)
 		if gso = unix.VIRTIO_NET_HDR_GSO_TCPV4; s.piece {
 			ip[8] = 0x20
 		}
@@ -157,8 +174,11 @@ func (s segment) bytes() []byte {
 	if s.split != 0 {
 		virtio[1] = gso
 	}
-	virtio = le.AppendUint16(le.AppendUint16(le.AppendUint16(virtio, s.split), uint16(len(frame)+len(ip))), 16)
-	if s.summed {
+	if s.split != 0 && s.udp {
+		virtio[1] = unix.VIRTIO_NET_HDR_GSO_UDP_L4
+	}
+	virtio = le.AppendUint16(le.AppendUint16(le.AppendUint16(virtio, s.split), uint16(len(frame)+len(ip))), uint16(of.checksum))
+	if s.summed || s.unsummed {
 		clear(virtio)
 	}
 	return slices.Concat(virtio, frame, ip, tcp)
@@ -195,14 +215,44 @@ func (h *host) write(tap string, frame []byte) (out string) {
 	return out
 }
 
-// talk sends segments until each direction has met the entry of the other.
+// advanced returns a segment with the connection's next sequence numbers.
+func (h *host) advanced(s segment) segment {
+	fromA := s.tap == "a"
+	s.seq = h.sent[fromA]
+	s.acked = h.sent[!fromA]
+	h.sent[fromA] += uint32(s.size)
+	return s
+}
+
+// talk sends new data until each direction has met the entry of the other, and has its grant.
 func (h *host) talk(segments ...segment) {
 	h.Helper()
-	for range 2 {
+	for range 5 {
 		for _, s := range segments {
+			s = h.advanced(s)
 			h.eventually("the slow path works", func() bool { return h.send(s) != "" })
 		}
+		h.grant()
 	}
+}
+
+// grant does the keeper's work without waiting for its goroutine.
+func (h *host) grant() {
+	if h.running == nil {
+		return
+	}
+	k := h.running.kernel.Load().keeper
+	for f, r := range h.records() {
+		if f.kind.transport == tcp && binary.NativeEndian.Uint32(r.progress(progressAsked)) != 0 {
+			k.locked(func() { k.answer(f) })
+		}
+	}
+}
+
+func (h *host) records() map[flow]record {
+	records, err := listRecords(h.running.kernel.Load().keeper.maps)
+	h.must(err)
+	return records
 }
 
 func (h *host) eventually(what string, holds func() bool) {
@@ -241,13 +291,17 @@ func (h *host) translate(there segment, service string) segment {
 	if backend.Addr().Is4() {
 		family = "ip"
 	}
-	h.sh("sysctl -qw net.netfilter.nf_conntrack_tcp_be_liberal=1")
-	h.rule("inet", "nat hook prerouting", fmt.Sprintf("%s daddr %s tcp dport %d dnat to %s", family, there.dst.Addr(),
+	h.rule("inet", "nat hook prerouting", fmt.Sprintf("%s daddr %s meta l4proto { tcp, udp } th dport %d dnat to %s", family, there.dst.Addr(),
 		there.dst.Port(), backend))
 	return there
 }
 
 func routed() (there, back segment) { return connection("far", "10.0.0.10:4000", "10.0.1.15:80") }
+
+func inBothTransports(t *testing.T, name string, test func(t *testing.T, isUDP bool)) {
+	t.Run(name+" TCP", func(t *testing.T) { test(t, false) })
+	t.Run(name+" UDP", func(t *testing.T) { test(t, true) })
+}
 
 // TestSameAsTheSlowPath: cached frames leave byte for byte as without the cache, and no others are taken for them.
 func TestSameAsTheSlowPath(t *testing.T) {
@@ -261,9 +315,10 @@ func TestSameAsTheSlowPath(t *testing.T) {
 		"switched":               {"b", "10.0.0.10:4000", "10.0.0.11:80"},
 		"switched IPv6":          {"b", "[fd00::a]:4000", "[fd00::b]:80"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		inBothTransports(t, name, func(t *testing.T, isUDP bool) {
 			h := newHost(t)
 			there, back := connection(c[0], c[1], c[2])
+			there.udp, back.udp = isUDP, isUDP
 			if c[3] != "" {
 				there = h.toService(there, back, c[3])
 			}
@@ -276,6 +331,13 @@ func TestSameAsTheSlowPath(t *testing.T) {
 					s.summed = true
 					want[s] = h.send(s)
 				}
+			}
+			if isUDP {
+				short := there
+				short.size = uint16(len(filler))
+				want[short] = h.send(short)
+				short.unsummed = there.src.Addr().Is4()
+				want[short] = h.send(short)
 			}
 			for s := there; s.id < 0x2700; s.id++ { // some of these checksums carry
 				if s.id == 0 || s.id > 0x2400 {
@@ -305,7 +367,9 @@ func TestSameAsTheSlowPath(t *testing.T) {
 				"with a fragment":                 func(s *segment) { s.piece = true },
 			} {
 				s := there
-				if change(&s); h.send(s) != "" {
+				change(&s)
+				s.seq = h.advanced(large).seq + uint32(large.size) - uint32(s.size) // a repeat on the slow path would end the entry
+				if h.send(s) != "" {
 					t.Errorf("the cache took a frame %s", what)
 				}
 				if h.send(there) != want[there] {
@@ -317,17 +381,19 @@ func TestSameAsTheSlowPath(t *testing.T) {
 }
 
 func TestEntriesEnd(t *testing.T) {
-	h := newHost(t)
-	h.cache(time.Hour)
-	there, back := routed()
 	for _, flags := range []byte{syn, syn | ack, fin | ack, rst, rst | ack} {
-		h.sh("nft flush ruleset")
-		h.talk(there, back)
-		h.block()
-		end := there
-		if end.flags = flags; h.send(there) == "" || h.send(end) != "" || h.send(there)+h.send(back) != "" {
-			t.Errorf("flags %#x: want an entry before, and the slow path from then on", flags)
-		}
+		t.Run(fmt.Sprintf("flags %#x", flags), func(t *testing.T) {
+			h := newHost(t)
+			h.cache(time.Hour)
+			there, back := routed()
+			h.talk(there, back)
+			h.block()
+			end := there
+			end.flags = flags
+			if h.send(there) == "" || h.send(end) != "" || h.send(there)+h.send(back) != "" {
+				t.Error("want an entry before, and the slow path from then on")
+			}
+		})
 	}
 }
 
@@ -345,19 +411,19 @@ func TestClosedWindow(t *testing.T) {
 	}
 }
 
-// TestBriefConnections: their packets are neither learned nor reported.
+// TestBriefConnections: their packets are not learned, so they cost the daemon nothing.
 func TestBriefConnections(t *testing.T) {
 	h := newHost(t)
 	c := New(Options{Logger: slog.New(slog.DiscardHandler)})
 	c.tuning.lifetime = time.Hour
 	h.attachAll(c)
 	there, back := routed()
-	for range busyPackets / 2 {
-		h.talk(there, back)
+	for range busyPackets {
+		h.send(h.advanced(there))
+		h.send(h.advanced(back))
 	}
-	reported, err := c.kernel.Load().takeCached()
-	if got := h.tally(c); got[fast] != 0 || got[brief] < 2*busyPackets || len(reported) > 0 || err != nil {
-		t.Fatalf("outcomes %v, reported %v, %v", got, reported, err)
+	if got := h.tally(c); got[fast] != 0 || got[brief] < 2*busyPackets || len(h.records()) > 0 {
+		t.Fatalf("outcomes %v, %d entries", got, len(h.records()))
 	}
 	h.eventually("a busy connection is cached", func() bool {
 		h.talk(there, back)
@@ -372,59 +438,35 @@ func (h *host) tally(c *Cache) tally {
 	return t
 }
 
-// TestReports: the daemon learns of each cached connection once, of its reset, and of its service's traffic.
-func TestReports(t *testing.T) {
+// TestServicesAreCounted: the daemon learns of the traffic that nftables has missed.
+func TestServicesAreCounted(t *testing.T) {
 	for _, addrs := range [][3]string{
 		{"10.0.0.10:4000", "10.0.1.15:80", "10.96.0.30:8080"},
 		{"[fd00::a]:4000", "[fd01::f]:80", "[fd96::30]:8080"},
 	} {
-		t.Run(addrs[2], func(t *testing.T) {
+		inBothTransports(t, addrs[2], func(t *testing.T, isUDP bool) {
 			h := newHost(t)
 			there, back := connection("far", addrs[0], addrs[1])
+			there.udp, back.udp = isUDP, isUDP
 			there = h.toService(there, back, addrs[2])
 			k := h.cache(time.Hour).kernel.Load()
 			h.talk(there, back)
-			wantReport := func(want map[Connection]event) {
-				t.Helper()
-				if got, err := k.takeCached(); !maps.Equal(got, want) || err != nil {
-					t.Errorf("reported %v, %v; want %v", got, err, want)
-				}
-			}
-			wantReport(map[Connection]event{{there.src, there.dst}: isOpen})
-			wantReport(nil)
 
 			_, err := k.takeUsage(false)
 			h.must(err)
-			h.talk(there, back)
+			h.send(there)
+			h.send(back)
+			service := Service{unix.IPPROTO_TCP, there.dst}
+			if isUDP {
+				service.Protocol = unix.IPPROTO_UDP
+			}
 			const headers = virtioLen + ethernetLen
-			want := map[netip.AddrPort]Usage{there.dst: {4, 4 * uint64(len(there.bytes())-headers)}}
-			for _, want := range []map[netip.AddrPort]Usage{want, nil} {
+			want := map[Service]Usage{service: {2, 2 * uint64(len(there.bytes())-headers)}}
+			for _, want := range []map[Service]Usage{want, nil} {
 				if got, err := k.takeUsage(true); !maps.Equal(got, want) || err != nil {
 					t.Errorf("counted %v, %v; want %v", got, err, want)
 				}
 			}
-
-			reset := back
-			reset.flags = rst
-			h.send(reset)
-			wantReport(map[Connection]event{{there.src, there.dst}: wasReset})
-			h.send(there) // it was under way
-			wantReport(nil)
-			h.send(back)
-			wantReport(map[Connection]event{{there.src, there.dst}: goesOn})
-
-			h.talk(there, back)
-			h.send(reset)
-			h.talk(there, back)
-			wantReport(map[Connection]event{{there.src, there.dst}: goesOn})
-
-			h.send(reset)
-			opening := back
-			opening.flags = syn | ack // of the next connection with these ports
-			h.send(opening)
-			wantReport(map[Connection]event{{there.src, there.dst}: wasReset})
-			h.talk(there, back)
-			wantReport(map[Connection]event{{there.src, there.dst}: isOpen})
 		})
 	}
 }

@@ -9,9 +9,9 @@ import (
 type outcome int16
 
 const (
-	notTCP  outcome = iota // also fragments, and packets with options or a VLAN tag
-	brief                  // opens or ends its connection, or that is not busy
-	byRules                // was noted for learn
+	otherProtocol outcome = iota // also fragments, and packets with options or a VLAN tag
+	brief                        // opens or ends its connection, or that is not busy
+	byRules                      // was noted for learn
 	fast
 	direct  // fast, and past the tunnel's interface
 	learned // those of byRules that got an entry; the rules or their route let the others have none
@@ -19,9 +19,9 @@ const (
 )
 
 var slowReasons = [fast]string{
-	notTCP:  "not TCP",
-	brief:   "short or quiet connections",
-	byRules: "marked, masqueraded or to interfaces without the cache",
+	otherProtocol: "neither TCP nor UDP",
+	brief:         "short or quiet connections",
+	byRules:       "marked, or to interfaces without the cache",
 }
 
 // tally counts packets by their outcome.

@@ -4,7 +4,7 @@ import "testing"
 
 func TestShare(t *testing.T) {
 	for want, packets := range map[string]tally{
-		"": {notTCP: 3}, // ARP on idle links
+		"": {otherProtocol: 3}, // ARP on idle links
 		"99 % of packets fast, 90 % by fast_tunnel": {byRules: 10, learned: 10, fast: 90, direct: 900},
 		"50 % of packets fast, 0 % by fast_tunnel; the rest mostly short or quiet connections": {
 			byRules: 400, learned: 390, brief: 100, fast: 500},

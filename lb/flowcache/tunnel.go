@@ -14,7 +14,7 @@ import (
 //	         └─ none: offer ─► host's rules ─► tunnel ─► forward ─┘
 //
 // A route is the outer header of a packet of this very connection that has passed the host's rules. It lasts as long
-// as an entry. Only connections with an entry get one, so all others cost the kernel what they did.
+// as an entry. Only TCP connections with an entry get one, so all others cost the kernel what they did.
 
 const (
 	ecnBits    = 3
@@ -121,19 +121,13 @@ func (a *assembler) offerSlot() {
 	a.emit(asm.RSh.Imm(asm.R2, 64-offerBits), asm.LSh.Imm(asm.R2, offerShift), asm.Add.Reg(regFound, asm.R2))
 }
 
-// offer begins the offer of a packet with an entry, at regFound. The serial number ties it to this one packet.
+// offer begins the offer of a packet with an entry, at regFound.
 func (a *assembler) offer(kind int32) {
 	a.offerSlot()
 	a.copy(found(atGeneration), entry.plus(atGeneration), 4)
 	a.copy(found(atSize), frameSize, 4)
 	a.copy(found(offerKey), a.packetKey(), a.keyBytes()+8) // with both sequence numbers
-
-	a.load(asm.R0, cpu(cpuSerial), asm.Word)
-	a.emit(asm.Add.Imm(asm.R0, 1), asm.And.Imm(asm.R0, offerSerial))
-	a.store(cpu(cpuSerial), asm.R0, asm.Word)
-	a.emit(asm.Or.Imm(asm.R0, kind))
-	a.store(found(offerIndex), asm.R0, asm.Word)
-	a.store(skbTCIndex, asm.R0, asm.Word)
+	a.handOn(kind, found(offerIndex))
 }
 
 // findOffer copies the packet's offer to the route on the stack, or jumps.
@@ -144,46 +138,63 @@ func (a *assembler) findOffer(otherwise string) {
 	a.copy(route, found(0), routeBytes)
 }
 
-// needOffer jumps unless a value of tc_index is of this kind.
-func (a *assembler) needOffer(index place, kind int32, otherwise string) {
-	a.load(asm.R0, index, asm.Word)
-	a.emit(asm.And.Imm(asm.R0, offerKind), asm.JNE.Imm(asm.R0, kind, otherwise))
+// saveRoute puts the route on the stack into its map.
+func (a *assembler) saveRoute() {
+	a.finish(a.packetKey(), route, routeBytes)
+	a.update(a.local(routesMap), a.packetKey(), route, unix.BPF_ANY)
 }
 
 // acceptOffer is a part of forward. The host has accepted the outer header of a packet that leaves the tunnel.
 func (a *assembler) acceptOffer() {
 	done := a.local("accepted")
-	a.needOffer(handedOn, offeredIn, done)
+	a.needIndex(handedOn, offeredIn, done)
 	a.needFlag(entry, fromTunnel, done)
 	a.findOffer(done)
 	a.copy(route.plus(routeTunnel), skbIfindex, 4)
-	a.save(a.local(routesMap), a.packetKey(), route, routeBytes)
+	a.saveRoute()
 	a.label(done)
 }
 
-// forInnerTCP is forTCP for the frame in a UDP packet, whose headers it also copies to the stack.
+// forInnerTCP is forEach for the frame in a UDP packet, whose headers it also copies to the stack.
 func (a *assembler) forInnerTCP(body func()) {
 	a.branch(skbProtocol, asm.Word, asm.JNE, onWire(unix.ETH_P_IP), next)
 	a.needPlain(next)
 	a.readHeaders(outer, 0, outerLen+ethernetLen, next)
 	a.needProtocol(ipv4, outer, unix.IPPROTO_UDP, next)
 	a.load(asm.R0, outer.plus(atInnerType), asm.Half)
-	a.forTCP(outerLen, next, body)
+	a.forEach(tcpKinds, outerLen, next, body)
 }
 
 // sent saves the header that the kernel has given to an offered packet.
 func (a *assembler) sent() {
-	a.needOffer(skbTCIndex, offeredOut, next)
+	a.needIndex(skbTCIndex, offeredOut, next)
 	a.copy(handedOn, skbTCIndex, 4)
 	a.branch(skbPriority, asm.Word, asm.JNE, 0, next)
 	a.forInnerTCP(func() {
 		a.findOffer(next)
 		a.set(skbTCIndex, 0, asm.Word) // only now: it might have been another program's
+		a.needProof()
 		a.copy(route.plus(routeNIC), skbIfindex, 4)
 		a.copy(route.plus(routeHeader), outer, outerBytes)
-		a.save(a.local(routesMap), a.packetKey(), route, routeBytes)
+		a.saveRoute()
 		a.jump(next)
 	})
+}
+
+// needProof jumps unless the peer in the outer header gets packets without a checksum. It notes that the daemon
+// should find that out.
+func (a *assembler) needProof() {
+	unknown, proven := a.local("unknown"), a.local("proven")
+	peer := ipv4.destination(outer.plus(ipv4.key)).addr
+	a.lookUp(regFound, peersMap, peer, unknown)
+	a.set(found(peerUsed), 1, asm.Byte)
+	a.branch(found(peerProven), asm.Byte, asm.JNE, 0, proven)
+	a.jump(next)
+	a.label(unknown)
+	a.clear(argument, peerBytes)
+	a.update(peersMap, peer, argument, unix.BPF_NOEXIST)
+	a.jump(next)
+	a.label(proven)
 }
 
 // decap strips the outer header of a packet that has an entry and a route, and forwards it.
@@ -196,13 +207,19 @@ func (a *assembler) decap() {
 		offer := a.local("offer")
 		a.needUsual(next)
 		a.measure(outerLen)
-		a.findEntry(next, next, next)
+		a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
+		a.lookUp(regFound, a.local(entriesMap), a.packetKey(), next)
+		a.needEntry(next, next)
 		a.needFlag(entry, confirmed, next)
 		a.needFlag(entry, fromTunnel, next)
 		a.needPlainOuter()
 		a.lookUpOwn(regCPU, cpuMap)
+		a.store(argument.plus(8), regFound, asm.DWord)
 		a.findRoute(entryIn, offer)
 		a.needRouteHeader(offer)
+		a.load(regFound, argument.plus(8), asm.DWord)
+		a.follow(outerLen)
+		a.skipConntrack(next)
 		a.countService(outerLen, next)
 		a.strip()
 		a.rewrite()

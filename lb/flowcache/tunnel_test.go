@@ -1,12 +1,15 @@
 package flowcache
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/hex"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +18,7 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/paths"
 	"nodenet/test/harness/needs"
 )
 
@@ -26,6 +30,7 @@ type tunnelHost struct {
 	*host
 	cache       *Cache
 	there, back segment
+	proven      atomic.Bool // the outcome of probes without a checksum
 }
 
 func newTunnelHost(t *testing.T, client, server, service string) *tunnelHost {
@@ -49,11 +54,14 @@ func (h *tunnelHost) index(name string) int {
 // start attaches the programs, and sends packets until both directions have their routes.
 func (h *tunnelHost) start() {
 	needs.Linux(h, 6, 6)
-	h.cache = New(Options{Logger: slog.New(slog.DiscardHandler), FastTunnel: true})
+	h.cache = New(Options{Logger: slog.New(slog.DiscardHandler), FastTunnel: true,
+		Prove: func(context.Context, netip.Addr) (bool, bool) { return h.proven.Load(), true }})
+	h.running = h.cache
+	h.proven.Store(true)
 	h.cache.tuning.lifetime = time.Hour
 	h.cache.tuning.busyPackets = 0
 	h.Cleanup(h.cache.close)
-	h.must(h.cache.keep(map[int]string{h.index("a"): "a", h.index("vx"): "vx"}))
+	h.must(h.cache.keep(allLinks, map[int]string{h.index("a"): "a", h.index("vx"): "vx"}))
 	h.must(h.keepUnderlay())
 	h.learn()
 }
@@ -63,9 +71,11 @@ func (h *tunnelHost) keepUnderlay() error {
 }
 
 func (h *tunnelHost) learn() {
-	for range 4 {
-		h.send(h.there)
-		h.receive(h.back, nil)
+	for range 8 {
+		h.send(h.advanced(h.there))
+		h.receive(h.advanced(h.back), nil)
+		h.grant()
+		h.must(h.cache.prover.round(h.Context(), h.cache.kernel.Load()))
 	}
 }
 
@@ -172,8 +182,8 @@ func TestOnlyTheAcceptedHeader(t *testing.T) {
 func TestDroppedHeaderIsNotLearned(t *testing.T) {
 	inBothVersions(t, func(h *tunnelHost) {
 		h.start()
-		for _, v := range versions {
-			routes := h.cache.kernel.Load().objects.Maps[routesMap+v.suffix]
+		for _, of := range tcpKinds {
+			routes := h.cache.kernel.Load().objects.Maps[of.local(routesMap)]
 			keys, err := keysOf(routes)
 			h.must(err)
 			for _, key := range keys {
@@ -229,6 +239,8 @@ func TestOtherProgramsOnTheNIC(t *testing.T) {
 	for _, step := range [][3]string{
 		{"tc qdisc add dev far clsact", "far has an ingress or clsact qdisc", "tc qdisc del dev far clsact"},
 		{"tc qdisc add dev vx root pfifo", "vx has the qdisc pfifo", "tc qdisc del dev vx root"},
+		{"ethtool -K vx tx-checksum-ip-generic off", "vx has tx-checksum-ip-generic off", "ethtool -K vx tx on"},
+		{"ethtool -K vx tso off", "vx has tx-tcp-segmentation off", "ethtool -K vx tso on"},
 	} {
 		h.sh(step[0])
 		err := h.keepUnderlay()
@@ -238,5 +250,48 @@ func TestOtherProgramsOnTheNIC(t *testing.T) {
 			t.Errorf("after %s: %v, outcomes %v", step[0], err, got)
 		}
 		h.sh(step[2])
+	}
+}
+
+// TestOnlyProvenPaths: packets skip the tunnel only while probes without a checksum pass, and not soon after losses.
+func TestOnlyProvenPaths(t *testing.T) {
+	h := newTunnelHost(t, "10.0.0.10:4000", "10.0.2.15:80", "10.96.0.30:8080")
+	h.start()
+	skips := func() bool {
+		h.cache.Forget() // the routes would expire
+		h.learn()
+		before := h.tally(h.cache)
+		return h.send(h.there) != "" && h.tally(h.cache).since(before)[direct] == 1
+	}
+	if !skips() {
+		t.Fatal("no packet skips the tunnel")
+	}
+
+	h.proven.Store(false)
+	h.learn()
+	const want = "UDP packets without a checksum do not reach 10.0.1.15"
+	if err := h.keepUnderlay(); skips() || err == nil || err.Error() != want {
+		t.Fatalf("on a path that loses them, packets skip the tunnel, or the warning is %v", err)
+	}
+
+	h.proven.Store(true)
+	h.eventually("packets skip the tunnel again", skips)
+	h.must(h.keepUnderlay())
+}
+
+func TestQuietPeriod(t *testing.T) {
+	// y: all probes pass; n: only those with a checksum; -: none. The last round decides.
+	for rounds, want := range map[string]bool{
+		"y": true, "n": false, "-": false, "ny": true, "---y": true, "nny": false, "nnyyyyyyyyyy": true,
+		"nnyyyyyyyyyynnyyyyyyyyyy": false,
+	} {
+		p := proof{damper: paths.Damper{Base: quietPeriod}}
+		var got bool
+		for _, round := range rounds {
+			got = p.note(round == 'y', round != '-')
+		}
+		if got != want {
+			t.Errorf("after %s, proven is %t", rounds, got)
+		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// underlay is the programs on the NIC, which belongs to the host. They must hide no packet from other programs: decap
-// runs after all others. And sent runs before all others, because the packets that repeat its header pass them too.
+// underlay is the programs on the NIC, which belongs to the host. They must hide no packet from other programs: those
+// for arriving packets run last. Those for leaving packets run first, because cached packets pass the others too.
 // The zero value has none.
 type underlay struct {
 	index   int
@@ -19,37 +19,53 @@ type underlay struct {
 	tunnels []int // the interfaces that packets may skip
 }
 
-// inspect returns the index of the NIC, and those of the tunnels. It fails if packets must not skip these. ours are
-// the programs that may be there already.
-func inspect(nic string, tunnels []string, ours []ebpf.ProgramID) (index int, indexes []int, _ error) {
+// The programs of each hook, in their order.
+var (
+	arriving = []string{decapProgram, edgeProgram}
+	leaving  = []string{sentProgram, learnProgram}
+)
+
+// inspectNIC returns its index. It fails if it must not get the programs.
+func inspectNIC(nic string) (index int, _ error) {
 	if nic == "" {
-		return 0, nil, errors.New("the node has no underlay interface")
+		return 0, errors.New("the node has no underlay interface")
 	}
 	l, err := netlink.LinkByName(nic)
 	if err != nil {
-		return 0, nil, fmt.Errorf("find %s: %w", nic, err)
+		return 0, fmt.Errorf("find %s: %w", nic, err)
 	}
 	if l.Attrs().EncapType != "ether" {
-		return 0, nil, fmt.Errorf("%s is no Ethernet interface", nic)
+		return 0, fmt.Errorf("%s is no Ethernet interface", nic)
 	}
 	qdiscs, err := netlink.QdiscList(l)
 	if err != nil {
-		return 0, nil, fmt.Errorf("list the queues of %s: %w", nic, err)
+		return 0, fmt.Errorf("list the queues of %s: %w", nic, err)
 	}
 	if slices.ContainsFunc(qdiscs, hasFilters) {
-		return 0, nil, fmt.Errorf("%s has an ingress or clsact qdisc", nic)
+		return 0, fmt.Errorf("%s has an ingress or clsact qdisc", nic)
 	}
-	for _, name := range tunnels {
+	return l.Attrs().Index, nil
+}
+
+// inspectTunnels returns the indexes of those that packets may skip. ours are the programs that may be there already.
+func inspectTunnels(d Devices, ours []ebpf.ProgramID) (indexes []int, _ error) {
+	if d.Encrypted || len(d.Tunnels) == 0 {
+		return nil, nil
+	}
+	if d.TunnelOff != nil {
+		return nil, d.TunnelOff
+	}
+	for _, name := range d.Tunnels {
 		tunnel, err := netlink.LinkByName(name)
 		if err != nil {
 			continue // it may not be there yet
 		}
 		if err := inspectTunnel(tunnel, ours); err != nil {
-			return 0, nil, err
+			return nil, err
 		}
 		indexes = append(indexes, tunnel.Attrs().Index)
 	}
-	return l.Attrs().Index, indexes, nil
+	return indexes, nil
 }
 
 // inspectTunnel fails if the programs cannot build the tunnel's header, or would bypass traffic control on it.
@@ -76,7 +92,7 @@ func inspectTunnel(l netlink.Link, ours []ebpf.ProgramID) error {
 			return fmt.Errorf("%s has an eBPF program of another tool", name)
 		}
 	}
-	return nil
+	return checkOffloads(l)
 }
 
 // programsOn lists the programs of a hook, in the order in which they run.
@@ -98,10 +114,16 @@ func (u *underlay) keep(k *kernel, index int, tunnels []int) error {
 	}
 	u.close(k)
 	u.index = index
-	for _, o := range []link.TCXOptions{
-		{Program: k.objects.Programs[sentProgram], Attach: ebpf.AttachTCXEgress, Anchor: link.Head()},
-		{Program: k.objects.Programs[decapProgram], Attach: ebpf.AttachTCXIngress, Anchor: link.Tail()},
-	} {
+	var places []link.TCXOptions
+	for _, name := range slices.Backward(leaving) {
+		places = append(places, link.TCXOptions{Program: k.objects.Programs[name], Attach: ebpf.AttachTCXEgress,
+			Anchor: link.Head()})
+	}
+	for _, name := range arriving {
+		places = append(places, link.TCXOptions{Program: k.objects.Programs[name], Attach: ebpf.AttachTCXIngress,
+			Anchor: link.Tail()})
+	}
+	for _, o := range places {
 		o.Interface = index
 		l, err := link.AttachTCX(o)
 		if err != nil {
@@ -121,10 +143,11 @@ func (u *underlay) keep(k *kernel, index int, tunnels []int) error {
 func (u *underlay) inPlace(k *kernel) bool {
 	out, outErr := programsOn(u.index, ebpf.AttachTCXEgress)
 	in, inErr := programsOn(u.index, ebpf.AttachTCXIngress)
-	if outErr != nil || inErr != nil || len(out) == 0 || len(in) == 0 {
+	if outErr != nil || inErr != nil || len(out) < len(leaving) || len(in) < len(arriving) {
 		return false
 	}
-	return out[0] == k.ids[sentProgram] && in[len(in)-1] == k.ids[decapProgram]
+	is := func(id ebpf.ProgramID, name string) bool { return id == k.ids[name] }
+	return slices.EqualFunc(out[:len(leaving)], leaving, is) && slices.EqualFunc(in[len(in)-len(arriving):], arriving, is)
 }
 
 func (u *underlay) close(k *kernel) {

@@ -15,15 +15,16 @@ import (
 
 // A fast path assumes that the rules treat all packets of a connection alike. This file finds rules that do not.
 
-// noteEachPacket sets EachForwarded and EachUDP for a base chain.
+// noteEachPacket sets EachForwarded, EachForwardedUDP and EachUDP for a base chain.
 func (s *Seen) noteEachPacket(c *chain) {
 	if c.hook == "" || c.raw.Type == nftables.ChainTypeNAT {
 		return
 	}
 	if c.hook != "input" && c.hook != "output" {
-		established := sample{}.with(ipProtocol, unix.IPPROTO_TCP).
-			with(ctState, binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED)...)
-		s.EachForwarded = cmp.Or(s.EachForwarded, c.needsEach(&established, map[*chain]bool{}))
+		established := sample{}.with(ctState, binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED)...)
+		tcp, udp := established.with(ipProtocol, unix.IPPROTO_TCP), established.with(ipProtocol, unix.IPPROTO_UDP)
+		s.EachForwarded = cmp.Or(s.EachForwarded, c.needsEach(&tcp, map[*chain]bool{}))
+		s.EachForwardedUDP = cmp.Or(s.EachForwardedUDP, c.needsEach(&udp, map[*chain]bool{}))
 	}
 	if c.hook != "forward" {
 		tunnel := newSample(nft.V4, unix.IPPROTO_UDP) // no reply ever belongs to it
@@ -45,7 +46,8 @@ func (c *chain) needsEach(p *sample, visited map[*chain]bool) *ForeignChain {
 		if holds == no {
 			continue
 		}
-		if r.inspects || r.meters && r.decides(p) {
+		meters := r.meters || r.readsDatagram && p.values[ipProtocol][0] == unix.IPPROTO_UDP
+		if r.inspects || meters && r.decides(p) {
 			return new(c.ForeignChain)
 		}
 		if below := r.target.needsEach(p, visited); below != nil {
@@ -97,7 +99,14 @@ func meters(e expr.Any) bool {
 	return false
 }
 
-// inspects also holds for conntrack zones, in which the flow cache would not find the entries that it must repair.
+// readsDatagram reports whether an expression reads more of a UDP packet than its ports.
+func readsDatagram(e expr.Any) bool {
+	const ports = 4
+	load, ok := e.(*expr.Payload)
+	return ok && load.Base == expr.PayloadBaseTransportHeader && load.Offset+load.Len > ports
+}
+
+// inspects also holds for conntrack zones, in which the flow cache would not find the entries that it must prepare.
 func inspects(e expr.Any) bool {
 	switch e := e.(type) {
 	case *expr.Queue:

@@ -29,6 +29,8 @@ type rule struct {
 	inspects   bool             // it passes the packet to a program, copies it, or tracks it in a zone
 	helps      bool             // it may assign a conntrack helper
 	sets       []string         // that it asks
+
+	readsDatagram bool // for UDP, it asks the size or the content
 }
 
 // condition is a test of one field. The zero value is one that is not understood.
@@ -56,6 +58,7 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 	for _, e := range raw.Exprs {
 		o := next
 		r.meters = r.meters || meters(e)
+		r.readsDatagram = r.readsDatagram || readsDatagram(e)
 		r.inspects = r.inspects || inspects(e)
 		r.helps = r.helps || helps(e)
 		next = operand{} // the library leaves out expressions that it does not know, and they may load another

@@ -20,6 +20,8 @@ type Seen struct {
 	// EachForwarded is a chain with a rule that must get each packet of established TCP connections, as for a rate
 	// limit or an IPS. Nil: there is none.
 	EachForwarded *ForeignChain
+	// EachForwardedUDP is the same for UDP.
+	EachForwardedUDP *ForeignChain
 	// EachUDP is one that must get each UDP packet to or from this host.
 	EachUDP *ForeignChain
 }

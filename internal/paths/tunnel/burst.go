@@ -74,7 +74,7 @@ const sourcePorts = 64
 // sendFrom sends a packet from one of the ports around that of the permanent socket. They are in the range of local
 // ports, from which the kernel's VXLAN takes its source ports too. A port is held only for the moment, so that it
 // stays free for other programs. s.mu is held.
-func (s *sockets) sendFrom(index uint64, packet []byte, to netip.AddrPort) error {
+func (s *sockets) sendFrom(index uint64, packet []byte, to netip.AddrPort, noChecksum bool) error {
 	own := s.udp.LocalAddr().(*net.UDPAddr).AddrPort().Port()
 	from := netip.AddrPortFrom(s.local, own-own%sourcePorts+uint16(index%sourcePorts))
 	family := unix.AF_INET
@@ -88,6 +88,11 @@ func (s *sockets) sendFrom(index uint64, packet []byte, to netip.AddrPort) error
 	defer func() { _ = unix.Close(fd) }()
 	if err := errors.Join(dontFragment(fd, to.Addr().Is6()), unix.Bind(fd, synprobe.Sockaddr(from))); err != nil {
 		return err
+	}
+	if noChecksum {
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1); err != nil {
+			return err
+		}
 	}
 	_ = unix.Sendto(fd, packet, 0, synprobe.Sockaddr(to)) // see send
 	return nil

@@ -75,6 +75,8 @@ type Way struct {
 	// These are set for a try of an encrypted way.
 	endpoint netip.AddrPort // see Options.Endpoint
 	idle     bool           // no workload has sent by it lately
+
+	noChecksum bool // its probes have no UDP checksum
 }
 
 type key struct {

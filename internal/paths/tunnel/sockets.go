@@ -256,7 +256,7 @@ func (s *sockets) send(w *Way, m message, size int) {
 	m.from, m.run, m.port = s.self, s.run, w.Port
 	packet, to := tunnelPacket(w, m, size), netip.AddrPortFrom(w.Remote, w.Port)
 	// WireGuard has one outer flow, whatever the ports inside are. Another program may hold the port.
-	if w.Encrypted || s.sendFrom(m.number, packet, to) != nil {
+	if w.Encrypted || s.sendFrom(m.number, packet, to, w.noChecksum) != nil {
 		_, _ = s.udp.WriteToUDPAddrPort(packet, to)
 	}
 }

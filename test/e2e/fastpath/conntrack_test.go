@@ -10,6 +10,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -22,9 +23,10 @@ var conntrackChecks = []check{
 	{"idle connections", (*cluster).idle},
 	{"long transfers", (*cluster).longTransfer},
 	{"a stray reset", (*cluster).strayReset},
+	{"a half-closed connection", (*cluster).halfClosed},
 	{"a flush", (*cluster).flush},
 	{"a killed daemon", (*cluster).killed},
-	{"a killed daemon that stays down", (*cluster).staysDown},
+	{"a frozen daemon", (*cluster).frozen},
 }
 
 func TestConntrack(t *testing.T)               { runChecks(t, false, conntrackChecks) }
@@ -46,9 +48,8 @@ func (c *cluster) timeout(node, port int) (seconds uint32) {
 }
 
 const (
-	fourDays       = 4 * 24 * 60 * 60
-	unacknowledged = 300 // the kernel's default timeouts
-	afterReset     = 10
+	fourDays   = 4 * 24 * 60 * 60
+	afterReset = 10 // the kernel's default timeout
 )
 
 // isKept pauses a connection, and waits until some nodes would keep it for days.
@@ -132,20 +133,35 @@ func (c *cluster) strayReset() {
 	c.isFast(conn)
 	c.isKept(conn, 1, 2)
 
-	// One more byte is enough. The connection need not be busy.
+	// It also stays open if the cache has returned it to conntrack. One more byte restores the timeout.
 	quiet := conn.Pause()
+	time.Sleep(idleTime)
 	c.forgeReset(conn)
-	c.Eventually("the nodes have seen the reset", patience, func() error {
-		if left := max(c.timeout(1, conn.Port), c.timeout(2, conn.Port)); left > afterReset {
-			return fmt.Errorf("the connection is kept for %d s", left)
-		}
-		return nil
-	})
 	_, err := quiet.Write([]byte{0})
 	c.must(err)
 	_, err = quiet.Read([]byte{0})
 	c.must(err)
 	c.isKept(conn, 1, 2)
+}
+
+// halfClosed: a slow response still finds its translation, as behind kube-proxy.
+func (c *cluster) halfClosed() {
+	const nearlyAnHour = 3500
+	sink := c.server.Listen(9)
+	defer func() { _ = sink.Close() }()
+	var conn net.Conn
+	c.must(c.client.Do(func() (err error) {
+		conn, err = net.DialTimeout("tcp", "10.96.0.30:9", patience)
+		return err
+	}))
+	defer func() { _ = conn.Close() }()
+	c.must(conn.(*net.TCPConn).CloseWrite())
+	c.Eventually("the client's node keeps the connection for an hour", patience, func() error {
+		if left := c.timeout(2, conn.LocalAddr().(*net.TCPAddr).Port); left < nearlyAnHour {
+			return fmt.Errorf("only for %d s", left)
+		}
+		return nil
+	})
 }
 
 func (c *cluster) forgeReset(conn *scenario.Chatter) {
@@ -163,7 +179,7 @@ func (c *cluster) forgeReset(conn *scenario.Chatter) {
 
 // resetSegment returns a TCP header with the sequence number 0.
 func resetSegment(from, to netip.AddrPort) []byte {
-	const length, rst = 20, 0x04
+	const length = 20
 	tcp := make([]byte, length)
 	binary.BigEndian.PutUint16(tcp, from.Port())
 	binary.BigEndian.PutUint16(tcp[2:], to.Port())
@@ -189,47 +205,35 @@ func (c *cluster) flush() {
 	c.isKept(conn, 1, 2)
 }
 
+// killed: conntrack takes over a cached connection, and follows it, without any help.
 func (c *cluster) killed() {
-	old := c.cached(vip4)
-	c.isKept(old, 2)
-	old.Pause()
-	recent := c.killBeforeRepair()
-
-	old.Resume()
-	c.goesOn(old, 100)
-	c.isKept(old, 2) // its repair has outlasted the daemon
-	old.Reset()
-
-	c.must(c.Lab.Start(c.t.Context(), "node2"))
-	c.isKept(recent, 2)
-	c.isFast(recent)
-	recent.Reset()
-}
-
-// staysDown runs the command that systemd runs after a failure.
-func (c *cluster) staysDown() {
-	c.cached(vip4).Reset()
-	recent := c.killBeforeRepair()
-	defer recent.Reset()
-	c.File("Broken", "node {")
-	c.Run("node2", "nodectl repair-flows --config Broken")
-	c.isKept(recent, 2)
-	c.must(c.Lab.Start(c.t.Context(), "node2"))
-	c.isFast(recent)
-}
-
-// killBeforeRepair kills node2's daemon, and returns a paused connection that it has cached but not repaired.
-func (c *cluster) killBeforeRepair() *scenario.Chatter {
-	c.t.Helper()
-	// A frozen daemon repairs nothing, while its programs go on.
-	c.must(syscall.Kill(c.Lab.Node(2).Proc.PID, syscall.SIGSTOP))
-	conn := c.client.Chat(0, vip6)
-	c.Takes(conn, "node2", scenario.PastRules, true)
+	conn := c.cached(vip4)
+	defer conn.Reset()
 	c.must(c.Lab.Kill(c.t.Context(), "node2", syscall.SIGKILL))
 	c.Takes(conn, "node2", scenario.PastRules, false)
-	conn.Pause()
-	if left := c.timeout(2, conn.Port); left > unacknowledged {
-		c.t.Fatalf("the connection is kept for %d s without a repair", left)
-	}
-	return conn
+	c.isKept(conn, 2)
+	c.forgeReset(conn)
+	c.goesOn(conn, 100)
+	c.isKept(conn, 2)
+
+	c.must(c.Lab.Start(c.t.Context(), "node2"))
+	c.isFast(conn)
+	c.isKept(conn, 2)
+}
+
+// frozen: the programs go on, but cache no connection for which conntrack is not prepared.
+func (c *cluster) frozen() {
+	old := c.cached(vip4)
+	defer old.Reset()
+	pid := c.Lab.Node(2).Proc.PID
+	c.must(syscall.Kill(pid, syscall.SIGSTOP))
+	defer func() { c.must(syscall.Kill(pid, syscall.SIGCONT)) }()
+	c.Takes(old, "node2", scenario.PastRules, true)
+	old.Pause()
+
+	recent := c.client.Chat(0, vip6)
+	defer recent.Reset()
+	c.goesOn(recent, 100)
+	c.Takes(recent, "node2", scenario.PastRules, false)
+	c.isKept(recent, 2)
 }

@@ -75,7 +75,7 @@ func (c *cluster) shaping() {
 	for _, link := range []string{"eth0", port, "nv-pods"} {
 		c.Run("node2", "tc qdisc add dev "+link+" root tbf rate 100mbit burst 100k latency 50ms")
 		if c.fastTunnel && link == "nv-pods" {
-			c.Until("node2", "nodectl status", "fast_tunnel has no effect: nv-pods has the qdisc tbf")
+			c.Until("node2", "nodectl status", "fast_tunnel is not in full use: nv-pods has the qdisc tbf")
 		}
 		sent := func() int { return c.number(c.Run("node2", "tc -s qdisc show dev "+link), `(\d+) pkt`) }
 		before := sent()
@@ -121,7 +121,7 @@ func (c *cluster) status() {
 
 	pings := c.client.Start("ping -q -i 0.004 " + c.server.Addr)
 	defer pings.Kill()
-	c.Until("node2", "nodectl status", `\(0 % of packets fast.*; the rest mostly not TCP\)`)
+	c.Until("node2", "nodectl status", `\(0 % of packets fast.*; the rest mostly neither TCP nor UDP\)`)
 }
 
 func (c *cluster) smallerMTU() {
