@@ -83,7 +83,7 @@ bench-cni: root package ## the plugin for container runtimes against the referen
 	  -run '^TestFigures$$' -figures | \
 	  grep '×\|^ok\|FAIL\|SKIP'
 
-bench-packet: root build deps-systems ## CPU for a round trip, a megabyte and a connection, against a VXLAN by hand and Docker Swarm; as root
+bench-packet: root build deps-systems ## CPU for round trips, megabytes and connections, against a VXLAN by hand, Docker's bridge and Swarm; as root
 	@status=0; for kernel in '' -debian; do \
 	  [ -z "$$kernel" ] || echo '== on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
 	  $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 30m -v -run TestPacketPath ./test/bench/net -figures $(PEER) $$kernel | \

@@ -28,9 +28,10 @@ type path struct {
 	client, server string
 	addr           netip.Addr // the server's
 	vip            netip.Addr // that the client connects to; invalid: addr
+	daemons        []int      // the processes whose CPU time counts too
 }
 
-// TestPacketPath measures the CPU time of a TCP round trip, a megabyte and a new connection between the workloads of two
+// TestPacketPath measures the CPU time of a round trip, a megabyte and a new connection between the workloads of two
 // hosts that track connections, as Docker's do. Both ends share one core, so that time is CPU time.
 func TestPacketPath(t *testing.T) {
 	if !*figures {
@@ -59,25 +60,32 @@ func TestPacketPath(t *testing.T) {
 	if !*debian { // the virtual machine has no Docker
 		paths = append(paths, swarm(all.Part(t)))
 	}
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * len(paths))) // none is taken from a thread in a system call
+	comparePaths(t, paths, roundTrip, megabytes, newConnection, datagrams)
+}
+
+// The loads.
+var (
+	roundTrip     = load{name: "round trip", connections: 1, trips: 1000}
+	megabytes     = load{name: "megabyte", connections: 1, trips: 128, megabytes: true}
+	newConnection = load{name: "new connection", connections: 100, trips: 1}
+	datagrams     = load{name: "UDP round trip", connections: 1, trips: 1000, udp: true}
+)
+
+// comparePaths prints the cost of some loads on each path, and its ratio to that of the first path.
+func comparePaths(t *testing.T, paths []path, loads ...load) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3 * len(paths))) // none is taken from a thread in a system call
 	for _, p := range paths {
 		p.serve(t)
+		p.serveUDP(t)
 	}
 	warmUp(t, paths)
-	for _, m := range []struct {
-		name string
-		load load
-	}{
-		{"round trip", load{connections: 1, trips: 1000}},
-		{"megabyte", load{connections: 1, trips: 32, megabytes: true}},
-		{"new connection", load{connections: 100, trips: 1}},
-	} {
-		micros, err := paired.Run(len(paths), time.Minute, func(i int) (float64, error) { return paths[i].measure(m.load) })
+	for _, l := range loads {
+		micros, err := paired.Run(len(paths), time.Minute, func(i int) (float64, error) { return paths[i].measure(l) })
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, p := range paths {
-			t.Logf("| %s, %s | %.1f µs | %s |", m.name, p.name, paired.Median(micros[i]), paired.Of(micros[i], micros[0]))
+			t.Logf("| %s, %s | %.1f µs | %s |", l.name, p.name, paired.Median(micros[i]), paired.Of(micros[i], micros[0]))
 		}
 	}
 }
@@ -99,12 +107,18 @@ func inCluster(s *scenario.Scenario, variant string, number int) path {
 	}
 	client, server := s.Workload(1, fmt.Sprint("client", number), ""), s.Workload(2, fmt.Sprint("server", number), "")
 	p := path{client: "/run/netns/" + client.Name, server: "/run/netns/" + server.Name, addr: netip.MustParseAddr(server.Addr)}
+	p.daemons = []int{s.Lab.Node(1).Proc.PID, s.Lab.Node(2).Proc.PID}
 	if variant != direct {
-		p.vip = netip.MustParseAddr("10.96.0.30")
-		s.Run("node1", "nodectl service add echo --port 7 --vip "+p.vip.String()+" --backend "+server.Addr)
+		p.addService(s)
 	}
 	s.Run("node1", "nodectl wait --converged")
 	return p
+}
+
+// addService puts a VIP in front of the path's server.
+func (p *path) addService(s *scenario.Scenario) {
+	p.vip = netip.MustParseAddr("10.96.0.30")
+	s.Run("node1", fmt.Sprintf("nodectl service add echo --port t=7 --port u=7/udp --vip %s --backend %s", p.vip, p.addr))
 }
 
 // warmUp gives the flow cache the seconds that it takes to find busy workloads.
@@ -232,7 +246,9 @@ func sendAll(fd int, message []byte) error {
 
 // load is some connections with some round trips on each.
 type load struct {
+	name               string
 	connections, trips int
+	udp                bool
 	megabytes          bool // each request has one, and not a single byte
 }
 
@@ -242,23 +258,39 @@ func (p *path) measure(l load) (micros float64, err error) {
 	if l.megabytes {
 		request = megabyte
 	}
+	converse := p.converse
+	if l.udp {
+		request = datagram
+		converse = p.converseUDP
+	}
 	err = onFirstCore(p.client, func() error {
-		if err := p.converse(10, oneByte); err != nil { // the caches hold another path
+		if err := converse(10, oneByte); err != nil { // the caches hold another path
 			return err
 		}
-		begin := time.Now()
+		begin, daemons := time.Now(), p.daemonTime()
 		for range l.connections {
-			if err := p.converse(l.trips, request); err != nil {
+			if err := converse(l.trips, request); err != nil {
 				return err
 			}
 		}
-		micros = time.Since(begin).Seconds() * 1e6 / float64(l.connections*l.trips)
+		spent := time.Since(begin) + p.daemonTime() - daemons
+		micros = spent.Seconds() * 1e6 / float64(l.connections*l.trips)
 		return nil
 	})
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", p.name, err)
 	}
 	return micros, nil
+}
+
+// daemonTime returns the CPU time of the path's daemons so far.
+func (p *path) daemonTime() (sum time.Duration) {
+	for _, pid := range p.daemons {
+		var t unix.Timespec
+		_ = unix.ClockGettime(int32(^pid<<3|2), &t) // clock_getcpuclockid(3); one that has ended costs nothing
+		sum += time.Duration(t.Nano())
+	}
+	return sum
 }
 
 // converse ends its connection with a reset, which frees the port at once.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -117,6 +118,9 @@ func (r *trial) round() {
 	for _, rest := range later {
 		rest()
 	}
+	for _, s := range r.scripts {
+		s.giveUp()
+	}
 	r.compare("the round")
 }
 
@@ -137,6 +141,12 @@ func (r *trial) compare(after string) {
 	for _, s := range r.scripts {
 		got := all.of(s.paths[cachedHalf], s.protocol, s.port)
 		want := all.of(s.paths[slowHalf], s.protocol, s.port)
+		if !s.open && s.history[len(s.history)-1] == "connect" {
+			// With the cache, a SYN replaces an entry that the server has reset. Without, only one that the client has.
+			isClosed := func(e tracked) bool { return e.state == nl.TCP_CONNTRACK_CLOSE }
+			got = slices.DeleteFunc(got, isClosed)
+			want = slices.DeleteFunc(want, isClosed)
+		}
 		same := func(a, b tracked) bool {
 			apart := max(a.timeout, b.timeout) - min(a.timeout, b.timeout)
 			a.timeout = b.timeout
@@ -165,10 +175,11 @@ func (r *trial) wantCachedUDP() {
 // connect opens a connection, unless its first packet is lost.
 func (s *script) connect(dice *rand.Rand) {
 	s.history = append(s.history, "connect")
+	s.stalled = nil
 	s.finished = nil
 	// The sequence numbers of a reused port are often a little above the last ones (RFC 6528).
 	for i := range s.next {
-		s.next[i] += 1000 + dice.Uint32()>>(dice.IntN(2)*16)
+		s.next[i] += 1000 + dice.Uint32()>>(2+dice.IntN(2)*16)
 	}
 	s.open = s.control(client, syn)
 	s.sound = s.open
@@ -232,7 +243,7 @@ func (s *script) lose(by side, dice *rand.Rand) func() {
 	s.play(by, g)
 	recovers := dice.IntN(2) == 0
 	return func() {
-		for range 4 {
+		for range repeats {
 			s.play(by, g)
 		}
 		if recovers {

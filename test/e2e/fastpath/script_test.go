@@ -53,6 +53,8 @@ type script struct {
 	sound bool
 	// finished is the side that has closed its direction.
 	finished *side
+	// stalled repeats a packet that the nodes have dropped. Both ends wait for that one, so nothing else is played.
+	stalled func()
 }
 
 func (s *script) fail(format string, args ...string) {
@@ -83,6 +85,9 @@ const windowScale = 7
 // play sends a segment in both halves. It reports whether it has arrived, and whether it has skipped all rules.
 func (s *script) play(from side, g segment) (arrived, fast bool) {
 	s.t.Helper()
+	if s.stalled != nil {
+		return false, false
+	}
 	var seen [2][]string
 	for _, half := range []int{slowHalf, cachedHalf} {
 		seen[half], arrived, fast = s.deliver(half, from, s.bytes(g))
@@ -92,8 +97,28 @@ func (s *script) play(from side, g segment) (arrived, fast bool) {
 		s.fail(fmt.Sprintf("side %d sends %+v; with the cache, and without, there arrive", from, g),
 			fmt.Sprint(seen[cachedHalf]), fmt.Sprint(seen[slowHalf]))
 	}
+	if !arrived && !g.forged {
+		s.stalled = func() { s.play(from, g) }
+	}
 	return arrived, fast
 }
+
+// giveUp lets a stalled connection time out.
+func (s *script) giveUp() {
+	again := s.stalled
+	if again == nil {
+		return
+	}
+	for range repeats {
+		s.stalled = nil
+		again()
+	}
+	s.stalled = nil
+	s.open = false
+}
+
+// repeats of a segment are what a sender manages in three seconds.
+const repeats = 4
 
 // deliver sends a packet in one half, and describes all that arrive at both ends.
 func (s *script) deliver(half int, from side, sent []byte) (seen []string, arrived, fast bool) {
