@@ -83,7 +83,7 @@ type Node struct {
 	ARPRate int `json:"arpRate,omitempty"`
 	// SlowPath turns off the flowtable and the flow cache.
 	SlowPath bool `json:"slowPath,omitempty"`
-	// FastTunnel lets the flow cache add and strip the header of VXLAN, by programs on the underlay interface.
+	// FastTunnel lets the flow cache run on the underlay interface, and add and strip the header of VXLAN.
 	FastTunnel bool   `json:"fastTunnel,omitempty"`
 	StateDir   string `json:"stateDir,omitempty"`
 	Socket     string `json:"socket,omitempty"`

@@ -84,7 +84,7 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *int { return &n.ARPRate }, word.IntIn(9, 10000)),
 	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",
 		func(n *Node) *bool { return &n.SlowPath }),
-	spec.Flag("fast_tunnel", "busy connections also skip the VXLAN interface, by eBPF programs on the underlay interface",
+	spec.Flag("fast_tunnel", "eBPF programs on the underlay interface cache its connections, and skip the VXLAN interface",
 		func(n *Node) *bool { return &n.FastTunnel }),
 	spec.One("state_dir", "PATH", "directory of identity and saved state", func(n *Node) *string { return &n.StateDir },
 		word.AbsPath),

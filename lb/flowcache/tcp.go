@@ -98,7 +98,8 @@ func (a *assembler) needAdvanced(otherwise string) {
 // needGrant is a part of confirm. It copies the limits of the connection's grant to the entry, or jumps. It asks the
 // daemon for a grant that is missing or half used.
 func (a *assembler) needGrant(otherwise string) {
-	missing, fresh, granted := a.local("missing"), a.local("fresh"), a.local("granted")
+	missing, fresh := a.local("missing"), a.local("fresh")
+	limited, granted := a.local("limited"), a.local("granted")
 	grant, end := place{asm.R5, 0}, a.progress(regRecord, progressEnd)
 	a.lookUp(grant.base, a.local(grantsMap), arrived.plus(a.key), missing)
 	a.same(grant.plus(grantID), a.progress(regRecord, progressID), 4, missing)
@@ -106,7 +107,10 @@ func (a *assembler) needGrant(otherwise string) {
 	a.ifBefore(end, grant.plus(grantRenewAt), fresh)
 	a.load(asm.R1, grant.plus(grantRenewAt), asm.Word)
 	a.ask()
+	a.jump(limited)
 	a.label(fresh)
+	a.copy(entry.plus(entryEndLimit), grant.plus(grantRenewAt), 4) // the segment beyond it will ask
+	a.label(limited)
 	a.ifBefore(entry.plus(entryEndLimit), end, otherwise)
 	a.ifBefore(entry.plus(entryAckLimit), a.progress(regFound, progressEnd), otherwise)
 	a.set(a.progress(regRecord, progressGranted), 1, asm.Byte)

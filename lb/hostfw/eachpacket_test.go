@@ -59,3 +59,23 @@ func TestQueueNeedsEachPacket(t *testing.T) {
 		}
 	}
 }
+
+func TestRulesThatNeedEachDatagram(t *testing.T) {
+	for rule, want := range map[string]struct{ tcp, udp bool }{
+		"udp dport 53 drop":                         {},
+		"tcp flags syn drop":                        {},
+		"meta l4proto udp quota over 1 mbytes drop": {udp: true},
+		"udp length > 512 drop":                     {udp: true},
+		"udp dport 53 @th,80,8 1 drop":              {udp: true},
+		"limit rate over 9/second drop":             {tcp: true, udp: true},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			s := newSpace(t)
+			s.run("table inet t { chain c { type filter hook forward priority 0; "+rule+"; }; }", "nft", "-f", "-")
+			seen := SeenByOthers(s.kernel().Conn)
+			if tcp, udp := seen.EachForwarded != nil, seen.EachForwardedUDP != nil; tcp != want.tcp || udp != want.udp {
+				t.Errorf("needed for TCP: %t, for UDP: %t; want %+v", tcp, udp, want)
+			}
+		})
+	}
+}

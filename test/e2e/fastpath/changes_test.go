@@ -3,6 +3,7 @@ package fastpath
 import (
 	"errors"
 	"fmt"
+	"net"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ var changeChecks = []check{
 	{"drains", (*cluster).drain},
 	{"removed backends and reused ports", (*cluster).removedBackend},
 	{"one port for two destinations", (*cluster).sharedPort},
+	{"a UDP flow that never pauses", (*cluster).steadyFlow},
 	{"withdrawn policies", (*cluster).withdrawnPolicy},
 	{"reused addresses", (*cluster).reusedAddress},
 	{"new firewall rules", (*cluster).newRules},
@@ -96,6 +98,72 @@ func (c *cluster) sharedPort() {
 	defer again.Reset()
 	c.goesOn(again, 300)
 	c.goesOn(direct, 100)
+}
+
+// steadyFlow: a cached flow must not keep its backend alive (kubernetes/kubernetes#106274), also if its service is
+// created anew (projectcalico/calico#9967).
+func (c *cluster) steadyFlow() {
+	const addService = "nodectl service add steady --vip 10.96.0.31 --port 7/udp --backend "
+	other := c.Workload(1, "second", "")
+	defer other.Detach()
+	for _, w := range []*scenario.Workload{c.server, other} {
+		defer c.respondWithName(w)()
+	}
+	var flow net.Conn
+	c.must(c.client.Do(func() (err error) {
+		flow, err = net.Dial("udp", "10.96.0.31:7")
+		return err
+	}))
+	defer func() { _ = flow.Close() }()
+	reaches := func(w *scenario.Workload) {
+		const inARow = 500
+		c.Eventually("the flow reaches "+w.Name, patience, func() error {
+			for range inARow {
+				if name, err := ask(flow); name != w.Name {
+					return fmt.Errorf("the response is %q: %w", name, err)
+				}
+			}
+			return nil
+		})
+	}
+
+	c.cached(vip4).Reset()
+	c.change(addService + c.server.Addr)
+	reaches(c.server)
+	c.change(addService + other.Addr)
+	reaches(other)
+	c.change("nodectl service rm steady; " + addService + c.server.Addr)
+	reaches(c.server)
+	c.change("nodectl service rm steady")
+}
+
+func ask(flow net.Conn) (response string, _ error) {
+	b := make([]byte, 64)
+	if _, err := flow.Write(b); err != nil {
+		return "", err
+	}
+	_ = flow.SetReadDeadline(time.Now().Add(time.Second)) // it is open
+	n, err := flow.Read(b)
+	return string(b[:n]), err
+}
+
+// respondWithName serves UDP in a workload until stop is called.
+func (c *cluster) respondWithName(w *scenario.Workload) (stop func()) {
+	var socket net.PacketConn
+	c.must(w.Do(func() (err error) {
+		socket, err = net.ListenPacket("udp", ":7")
+		return err
+	}))
+	go func() {
+		for {
+			_, from, err := socket.ReadFrom(make([]byte, 1))
+			if err != nil {
+				return
+			}
+			_, _ = socket.WriteTo([]byte(w.Name), from) // the client notices
+		}
+	}()
+	return func() { _ = socket.Close() }
 }
 
 // isDenied fails if the client can connect from a port.

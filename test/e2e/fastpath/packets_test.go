@@ -16,6 +16,7 @@ var packetChecks = []check{
 	{"shaping", (*cluster).shaping},
 	{"capture", (*cluster).capture},
 	{"status", (*cluster).status},
+	{"a path that needs checksums", (*cluster).needsChecksums},
 	{"a smaller MTU", (*cluster).smallerMTU},
 }
 
@@ -122,6 +123,24 @@ func (c *cluster) status() {
 	pings := c.client.Start("ping -q -i 0.004 " + c.server.Addr)
 	defer pings.Kill()
 	c.Until("node2", "nodectl status", `\(0 % of packets fast.*; the rest mostly neither TCP nor UDP\)`)
+}
+
+// needsChecksums: the switch drops tunnel packets without one, so fast_tunnel must leave them to the kernel.
+func (c *cluster) needsChecksums() {
+	if !c.fastTunnel {
+		return
+	}
+	conn := c.cached(vip4)
+	defer conn.Reset()
+	lan := c.Existing(c.Lab.Name() + "-lan")
+	lan.Run("nft 'table bridge gray { chain c { type filter hook forward priority 0; udp checksum 0 drop; }; }'")
+	for _, node := range nodes {
+		c.Until(node, "nodectl status", `UDP packets without a checksum do not reach 192\.168\.1\.1\d`)
+		c.Takes(conn, node, scenario.PastTunnel, false)
+		c.Takes(conn, node, scenario.PastRules, true)
+	}
+	lan.Run("nft delete table bridge gray")
+	c.isFast(conn)
 }
 
 func (c *cluster) smallerMTU() {
