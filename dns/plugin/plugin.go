@@ -198,7 +198,7 @@ type Searcher interface {
 // Transferer is a plugin whose zones may be copied by other servers.
 type Transferer interface {
 	// Transfer returns the records of a zone, the SOA first and not again at
-	// the end. False: the plugin does not serve that zone.
+	// the end. The caller must not change them or the slice. False: the plugin does not serve that zone.
 	Transfer(zone string) ([]wire.RR, bool)
 }
 

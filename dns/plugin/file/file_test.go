@@ -219,6 +219,9 @@ func TestTransfer(t *testing.T) {
 	if slices.ContainsFunc(rrs[1:], func(rr wire.RR) bool { return rr.Header().Rrtype == wire.TypeSOA }) {
 		t.Error("the SOA is there twice")
 	}
+	if again, _ := f.Transfer("example."); &again[0] != &rrs[0] {
+		t.Error("an unchanged zone is sorted again")
+	}
 	if _, ok := f.Transfer("example.org."); ok {
 		t.Error("transfers a zone that it does not have")
 	}

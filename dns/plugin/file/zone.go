@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	wire "github.com/miekg/dns"
 
@@ -24,6 +25,10 @@ type zone struct {
 	chain  []link           // of NSEC records; empty: the zone has none
 	count  int              // records
 	flaws  error            // of included files, and typing mistakes
+
+	// Sorting costs more than sending, and `transfer` reads the serial every few seconds.
+	sortOnce sync.Once
+	sorted   []wire.RR
 }
 
 // node is one name. One without records is an empty non-terminal.
@@ -218,13 +223,34 @@ func parent(name string) string {
 	return name[off:]
 }
 
-// records returns the whole zone, the SOA first.
+// records returns the whole zone, the SOA first. Callers share the slice.
 func (z *zone) records() []wire.RR {
+	z.sortOnce.Do(func() { z.sorted = slices.Clip(z.sort()) })
+	return z.sorted
+}
+
+func (z *zone) sort() []wire.RR {
+	type owner struct {
+		name string
+		*node
+	}
+	owners := make([]owner, 0, len(z.names))
+	for name, n := range z.names {
+		owners = append(owners, owner{name, n})
+	}
+	slices.SortFunc(owners, func(a, b owner) int { return strings.Compare(a.name, b.name) })
+
 	out := make([]wire.RR, 0, z.count)
 	out = append(out, z.soa)
-	for _, name := range slices.Sorted(maps.Keys(z.names)) {
-		for _, sets := range []map[uint16][]wire.RR{z.names[name].sets, z.names[name].sigs} {
-			for _, t := range slices.Sorted(maps.Keys(sets)) {
+	var types []uint16
+	for _, o := range owners {
+		for _, sets := range [...]map[uint16][]wire.RR{o.sets, o.sigs} {
+			types = types[:0]
+			for t := range sets {
+				types = append(types, t)
+			}
+			slices.Sort(types)
+			for _, t := range types {
 				for _, rr := range sets[t] {
 					if rr != wire.RR(z.soa) {
 						out = append(out, rr)

@@ -166,11 +166,11 @@ func (t *transfer) Serve(ctx context.Context, q *plugin.Query, next plugin.Handl
 	soa := rrs[0].(*wire.SOA)
 	switch {
 	case q.Type == wire.TypeIXFR && (!q.TCP || hasSerial(q.Msg, soa.Serial)):
-		m.Answer = rrs[:1] // the client has it all, or must come over TCP: RFC 1995 sections 2 and 4
+		m.Answer = []wire.RR{soa} // the client has it all, or must come over TCP: RFC 1995 sections 2 and 4
 	case !q.TCP:
 		return plugin.Refusal(wire.RcodeRefused), nil
 	default:
-		m.Answer = append(slices.Clone(rrs), soa)
+		m.Answer = slices.Concat(rrs, []wire.RR{soa})
 		t.log.Info("zone copied", "zone", q.Name, "serial", soa.Serial, "records", len(rrs), "client", q.Client)
 	}
 	return m, nil
