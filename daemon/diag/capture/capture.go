@@ -23,6 +23,9 @@ import (
 // snapLength is how many bytes of a packet are kept: more than any has, also before the kernel splits it.
 const snapLength = 262_144
 
+// gatherTime is the pause after the socket was emptied. Its buffer of 16 MiB lasts longer at 25 Gbit/s.
+const gatherTime = 2 * time.Millisecond
+
 // Link types of the pcap format, by the kernel's hardware type of a device. Others are IP packets without a
 // frame around them.
 const (
@@ -137,6 +140,8 @@ func (s *Source) wait(to io.Writer) bool {
 		fds = append(fds, unix.PollFd{Fd: int32(f.Fd())})
 	}
 	const often = 200 // milliseconds; the context may have ended
+	// A socket that is polled wakes its reader for each packet, which costs the sender too. So let some gather first.
+	time.Sleep(gatherTime)
 	_, _ = unix.Poll(fds, often)
 	return len(fds) == 1 || fds[1].Revents&unix.POLLERR == 0
 }
@@ -144,8 +149,13 @@ func (s *Source) wait(to io.Writer) bool {
 // write appends one packet, with the VLAN tag that the kernel took out of the frame.
 func write(w *bufio.Writer, frame, control []byte) error {
 	at, tag := time.Now(), []byte(nil)
-	msgs, _ := unix.ParseSocketControlMessage(control)
-	for _, m := range msgs {
+	for len(control) >= unix.SizeofCmsghdr {
+		header, data, rest, err := unix.ParseOneSocketControlMessage(control)
+		if err != nil {
+			break
+		}
+		control = rest
+		m := unix.SocketControlMessage{Header: header, Data: data}
 		switch {
 		case m.Header.Level == unix.SOL_SOCKET && m.Header.Type == unix.SO_TIMESTAMPNS &&
 			len(m.Data) >= int(unsafe.Sizeof(unix.Timespec{})):
@@ -163,7 +173,7 @@ func write(w *bufio.Writer, frame, control []byte) error {
 		}
 	}
 	size := uint32(len(frame) + len(tag))
-	var head []byte
+	head := w.AvailableBuffer()
 	for _, v := range []uint32{uint32(at.Unix()), uint32(at.Nanosecond()), size, size} {
 		head = binary.LittleEndian.AppendUint32(head, v)
 	}
