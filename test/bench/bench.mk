@@ -6,7 +6,7 @@ FIG_NODES ?= 300
 
 .PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
 .PHONY: earlier bench-packet bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray bench-failover
-.PHONY: bench-kubernetes bench-reactions
+.PHONY: bench-kubernetes bench-reactions bench-bulk
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
 bench-%: SHELL := bash
@@ -128,6 +128,11 @@ bench-compose: root packages deps-systems ## failed requests in the steps of doc
 bench-growth: root build ## a daemon's CPU and memory with ten times as many records; as root
 	@./.ci/deps-bench perfdhcp:kea-admin
 	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/growth -figures $(PEER) $(BENCHFLAGS) | \
+	  grep '^|\|_test.go\|^ok\|FAIL'
+
+bench-bulk: root build deps ## a packet capture, a zone transfer and a search of the query log, against tcpdump, Knot and grep; as root
+	@./.ci/deps-bench tcpdump:tcpdump knotd:knot kdig:knot-dnsutils
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/bulk -figures $(BENCHFLAGS) | \
 	  grep '^|\|_test.go\|^ok\|FAIL'
 
 bench-boot: root deps ## how long a cold boot from saved state takes; as root
