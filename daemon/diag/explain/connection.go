@@ -257,7 +257,8 @@ func (in *inquiry) verdict(attempts []api.Attempts) string {
 	case sum.Answered == 0:
 		return itConnects + "no data came back: " + counted + noRequest
 	case sum.Answered < sum.Tried:
-		return itConnects + fmt.Sprintf("data came back on only %d of %d connections", sum.Answered, sum.Tried) + noRequest
+		share := fmt.Sprintf("%d of %d connections", sum.Answered, sum.Tried)
+		return itConnects + "data came back on only " + share + noRequest
 	}
 	return itWorks + counted + ", and data came back" + noRequest + in.untried()
 }

@@ -90,7 +90,8 @@ func (in *inquiry) inspect(ctx context.Context, d destination, to netip.AddrPort
 			"a firewall rewrites the window, or a SYN proxy or a tarpit responds in the server's place"))
 	}
 	return size, new(guessing(fail(stepConnection, "", "%s accepts the connection, but acknowledges nothing after "+
-		"the handshake", server), "a firewall passes only SYNs, or sees one direction only; or the accept queue is full"))
+		"the handshake", server),
+		"a firewall passes only SYNs, or sees one direction only; or the accept queue is full"))
 }
 
 // serverAt returns an address of a destination, with the workload behind it if there is one.
@@ -108,7 +109,8 @@ func resetsAtOnce(server string) api.Check {
 
 // awaitsACK reports whether the client's FIN is unacknowledged.
 func awaitsACK(c *net.TCPConn) bool {
-	return slices.Contains([]uint8{unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_CLOSING, unix.BPF_TCP_LAST_ACK}, tcpInfo(c).State)
+	waiting := []uint8{unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_CLOSING, unix.BPF_TCP_LAST_ACK}
+	return slices.Contains(waiting, tcpInfo(c).State)
 }
 
 // hangUp closes a connection. One that is stuck is reset, or it would stay in the client's kernel for minutes.

@@ -31,7 +31,8 @@ func (in *inquiry) checkMTU(ctx context.Context, to netip.Addr, size int) api.Ch
 	case small < echoRounds:
 		return skip(stepMTU, "not tried: %s does not answer pings", to)
 	}
-	return guessing(fail(stepMTU, "", "small packets reach %s, and pings of the size of a full TCP segment are lost", to),
+	step := fail(stepMTU, "", "small packets reach %s, and pings of the size of a full TCP segment are lost", to)
+	return guessing(step,
 		"the path carries less than the network's mtu and ICMP is blocked, or a firewall drops large pings")
 }
 
@@ -66,7 +67,8 @@ func (p place) echo(ctx context.Context, to netip.Addr, size int) (small int, la
 	copy(padded, token)
 	for round := 0; small < echoRounds && round-small < echoRounds/2 && ctx.Err() == nil; round++ {
 		for _, data := range [][]byte{padded, token} {
-			if b, err := (&icmp.Message{Type: request, Body: &icmp.Echo{Seq: round, Data: data}}).Marshal(nil); err == nil {
+			ping := icmp.Message{Type: request, Body: &icmp.Echo{Seq: round, Data: data}}
+			if b, err := ping.Marshal(nil); err == nil {
 				_, _ = c.Write(b) // what cannot be sent is lost
 			}
 		}

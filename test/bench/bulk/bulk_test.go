@@ -53,9 +53,13 @@ func cost(t *testing.T, work func(), pids ...int) time.Duration {
 
 // compare measures nodenet, which is contender 0, in turns with a peer, and prints a row of the table.
 func compare(t *testing.T, what, peer string, unit time.Duration, measure func(contender int) time.Duration) {
-	values, err := paired.Run(2, *limit, func(i int) (float64, error) { return float64(measure(i)) / float64(unit), nil })
+	values, err := paired.Run(2, *limit, func(i int) (float64, error) {
+		return float64(measure(i)) / float64(unit), nil
+	})
 	must(t, err)
-	median := func(i int) string { return strconv.FormatFloat(paired.Median(values[i]), 'f', 2, 64) + unit.String()[1:] }
+	median := func(i int) string {
+		return strconv.FormatFloat(paired.Median(values[i]), 'f', 2, 64) + unit.String()[1:]
+	}
 	fmt.Printf("| %s | %s | %s: %s | %s |\n", what, median(0), peer, median(1), paired.Of(values[0], values[1]))
 }
 

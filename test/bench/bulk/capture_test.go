@@ -27,7 +27,8 @@ func TestCapture(t *testing.T) {
 	defer sender.Close()
 
 	veth := s.Match(s.Run("node1", "nodectl explain client"), `ip link add (ve\S+)`)
-	commands := []string{"nodectl capture client udp >/dev/null", "tcpdump -Z root -B 16384 -w /dev/null -i " + veth + " udp"}
+	commands := []string{"nodectl capture client udp >/dev/null",
+		"tcpdump -Z root -B 16384 -w /dev/null -i " + veth + " udp"}
 	measure := func(i int, others ...int) time.Duration {
 		p, pid := start(s, commands[i])
 		s.Eventually("it captures", time.Minute, func() error {
@@ -50,5 +51,7 @@ func TestCapture(t *testing.T) {
 		return took / packets
 	}
 	compare(t, "`capture`, a packet", "tcpdump", time.Microsecond, func(i int) time.Duration { return measure(i) })
-	compare(t, "… with its sender", "tcpdump", time.Microsecond, func(i int) time.Duration { return measure(i, os.Getpid()) })
+	compare(t, "… with its sender", "tcpdump", time.Microsecond, func(i int) time.Duration {
+		return measure(i, os.Getpid())
+	})
 }

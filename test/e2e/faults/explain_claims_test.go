@@ -51,7 +51,8 @@ var deceptiveFaults = []explained{
 		first:  `nat: node2 routes the client's packets to 10\.244\.2\.12:7001`, guess: `NAT rule`},
 	{fault: "large pings are filtered", inject: chain(inWeb, "input", "ip protocol icmp meta length > 500 drop"),
 		undo: inWeb + noChain, to: "web:7001", first: `mtu: small packets reach`, guess: `large pings`},
-	{fault: "a server that never reads the request", to: "http://web:7003/", first: `request: no response`, guess: `hangs`},
+	{fault: "a server that never reads the request", to: "http://web:7003/",
+		first: `request: no response`, guess: `hangs`},
 	{fault: "a port without TLS or HTTP", to: "https://web:7001/", first: `tls: .* does not speak TLS`, guess: `port`},
 }
 
@@ -78,7 +79,8 @@ func TestSystemExplainClaims(t *testing.T) {
 
 	const noData = `it connects, but no data came back: 12 of 12 attempts succeed`
 	for _, f := range []explained{
-		{fault: "a greeting", to: "web:7001", first: `it works: 12 of 12 attempts succeed, and data came back; no request was sent$`},
+		{fault: "a greeting", to: "web:7001",
+			first: `it works: 12 of 12 attempts succeed, and data came back; no request was sent$`},
 		{fault: "a reply by UDP", to: "web:7001/udp", first: `it works: `},
 		{fault: "the client is the backend", from: "web1", to: "web:7001", first: `it works: `},
 		{fault: "a server that waits for a request", to: "web:7002", first: noData},
