@@ -123,7 +123,7 @@ func BenchmarkBatch(b *testing.B) {
 			}
 		}
 		at += batchSize
-		r.end(s.metrics)
+		r.end()
 	}
 	for range len(queries) / batchSize {
 		round()

@@ -72,7 +72,7 @@ func (s *Server) openPlain(at site) (*server, error) {
 	}
 	v := &server{kept: append(kept, keptTCP...)}
 	udp := s.serveUDP(at, conns, func() { s.fail(v) })
-	tcp := s.serveStream(at, screened{ln}, func() { s.fail(v) })
+	tcp := s.serveStream(at, ln, nil, func() { s.fail(v) })
 	v.close = func(ctx context.Context) {
 		udp.close(ctx)
 		tcp.close(ctx)

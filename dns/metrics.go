@@ -2,7 +2,9 @@ package dns
 
 import (
 	"cmp"
+	"encoding/binary"
 	"math/rand/v2"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -64,36 +66,68 @@ func newMetrics(r prometheus.Registerer) *metrics {
 // Stats returns the queue of the queries that the server has answered.
 func (s *Server) Stats() *stats.Queue { return s.metrics.stats }
 
+// served is a query that got a response, outside of a UDP receive loop.
+type served struct {
+	block  *block // nil: none has the name
+	client netip.AddrPort
+	stream bool
+	id     uint16
+	name   string // must not be kept
+	qtype  uint16
+	rcode  int
+	source string
+	start  time.Time
+}
+
+// observe counts a response of the chain.
 func (m *metrics) observe(q *query, reply *wire.Msg) {
+	m.record(served{
+		block: q.block, client: q.Client, stream: q.TCP, id: q.Msg.Id, name: q.Name, qtype: q.Type,
+		rcode: reply.Rcode, source: cmp.Or(q.Source, "server"), start: q.start,
+	})
+}
+
+// observeStream counts the response that r has written for a stream, as the chain would.
+func (m *metrics) observeStream(r *responder, port uint16) {
+	if r.source == byCache {
+		m.hits.Add(1)
+	}
+	m.record(served{
+		block: r.block, client: netip.AddrPortFrom(r.Client, port), stream: true, id: binary.BigEndian.Uint16(r.Msg),
+		name: r.Name, qtype: r.Type, rcode: int(r.Rcode()), source: sourceNames[r.source], start: r.Now,
+	})
+}
+
+func (m *metrics) record(q served) {
 	took := time.Since(q.start)
 	m.queries.Add(1)
-	proto, source := "udp", cmp.Or(q.Source, "server")
-	if q.TCP {
+	proto := "udp"
+	if q.stream {
 		proto = "tcp"
 	}
 	// Types without a name would make labels without end.
-	qtype := cmp.Or(wire.TypeToString[q.Type], "other")
-	block, rcode := "none", cmp.Or(wire.RcodeToString[reply.Rcode], "other")
+	qtype := cmp.Or(wire.TypeToString[q.qtype], "other")
+	block, rcode := "none", cmp.Or(wire.RcodeToString[q.rcode], "other")
 	if q.block != nil {
 		block = q.block.name
 	}
-	m.requests.WithLabelValues(block, qtype, proto, rcode, source).Inc()
-	m.duration.WithLabelValues(source).Observe(took.Seconds())
+	m.requests.WithLabelValues(block, qtype, proto, rcode, q.source).Inc()
+	m.duration.WithLabelValues(q.source).Observe(took.Seconds())
 	for _, w := range m.watches.list() {
-		w.count(source, rcode, 1)
+		w.count(q.source, rcode, 1)
 		w.took(took)
-		if uint64(q.Msg.Id)%w.every == 0 { // the ID is random
-			w.saw(q.Name, q.Client.Addr())
+		if uint64(q.id)%w.every == 0 { // the ID is random
+			w.saw(q.name, q.client.Addr())
 		}
 	}
-	if q.Client.Port() == 0 { // of a command such as `explain`, which the page repeats
+	if q.client.Port() == 0 { // of a command such as `explain`, which the page repeats
 		return
 	}
-	if weight := m.stats.Sample(rand.Uint64()); weight > 0 && q.Name != "" {
-		m.stats.Add(stats.Query{Time: q.start.Add(took), Client: q.Client.Addr(), Name: q.Name, Type: q.Type,
-			Rcode: reply.Rcode, Source: source, Took: took}, weight)
+	if weight := m.stats.Sample(rand.Uint64()); weight > 0 && q.name != "" {
+		m.stats.Add(stats.Query{Time: q.start.Add(took), Client: q.client.Addr(), Name: q.name, Type: q.qtype,
+			Rcode: q.rcode, Source: q.source, Took: took}, weight)
 	}
-	m.stats.Count(source, reply.Rcode, 1)
+	m.stats.Count(q.source, q.rcode, 1)
 }
 
 // observePacked samples the name and the client of a packed response, which was the last one that t counted.
@@ -144,6 +178,8 @@ const (
 	sourceCount
 )
 
+var sourceNames = [sourceCount]string{"cluster", "cache", "search", "forward", "blocklist"}
+
 // packedTypes are the types that the packed path answers. Others are so rare that
 // the chain may have them.
 var packedTypes = [...]uint16{
@@ -163,7 +199,7 @@ func isPacked(qtype uint16) bool { return int(qtype) < len(typeIndexes) && typeI
 
 // register makes the counters of a block.
 func (c *counters) register(requests *prometheus.CounterVec, block string) {
-	for by, source := range [...]string{"cluster", "cache", "search", "forward", "blocklist"} {
+	for by, source := range sourceNames {
 		for i, qtype := range packedTypes {
 			for r, rcode := range [...]string{"NOERROR", "NXDOMAIN"} { // there is no other
 				c[by][i][r] = counter{

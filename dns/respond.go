@@ -3,6 +3,7 @@ package dns
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
@@ -93,20 +94,29 @@ func (pl *plan) passes(w *packed.Writer, n int) bool {
 	return n > 0 && (pl.filter == nil || pl.filter.Passes(w, n))
 }
 
-// responder answers plain questions in a receive loop.
+// responder answers plain questions in a receive loop, or for a stream: see appendPacked.
 type responder struct {
 	packed.Writer
-	tally  tally
 	batch  packed.Batch
 	saved  bool            // see noteSaved
 	near   *[]netip.Prefix // see nearby
 	routes *routeIndex     // their names need the chain
 
 	// Of the question in hand.
-	table *table
-	block *block
-	plan  *plan
-	relay plugin.Relay // nil: it may not be sent on
+	table  *table
+	block  *block
+	plan   *plan
+	relay  plugin.Relay // nil: it may not be sent on
+	source source       // of the response
+}
+
+// begin takes the server's current state for the next queries.
+func (r *responder) begin(s *Server) {
+	r.Now = time.Now()
+	r.Clients = s.clientsNow()
+	r.saved = s.saved.Load()
+	r.near = s.nearby.prefixes.Load()
+	r.routes = s.routes.Load()
 }
 
 // respond writes the answer to a packet into out, which takes 1232 bytes, and
@@ -177,7 +187,7 @@ func (r *responder) follow() int {
 	if !further && i >= 0 {
 		r.relay = r.plan.relays[i]
 	}
-	return r.count(n, bySearch)
+	return r.accept(n, bySearch)
 }
 
 // diverted reports whether the client has other upstreams than those of the cached and relayed answers.
@@ -185,7 +195,7 @@ func (r *responder) diverted() bool {
 	return r.block.router != nil && r.block.router.Diverts(r.Client.Unmap(), r.table.addr.Addr())
 }
 
-// answered counts an answer of n bytes, or puts in its place what the search
+// answered accepts an answer of n bytes, or puts in its place what the search
 // path leads to.
 func (r *responder) answered(n int, v plugin.Verdict, by source) int {
 	if v == plugin.Denied {
@@ -194,18 +204,18 @@ func (r *responder) answered(n int, v plugin.Verdict, by source) int {
 		} else if further && r.diverted() {
 			return 0 // m was found by other upstreams
 		} else if further {
-			return r.count(m, bySearch)
+			return r.accept(m, bySearch)
 		}
 	}
-	return r.count(n, by)
+	return r.accept(n, by)
 }
 
-// count counts a response of n bytes and returns n, or 0 if the chain has to answer.
-func (r *responder) count(n int, by source) int {
+// accept notes the source of a response of n bytes and returns n, or 0 if the chain has to answer.
+func (r *responder) accept(n int, by source) int {
 	if !r.plan.passes(&r.Writer, n) {
 		return 0
 	}
-	r.tally.add(r.plan, r.Type, r.Out[3]&0xF, by)
+	r.source = by
 	return n
 }
 
@@ -258,9 +268,8 @@ func (r *responder) next(i int, ahead bool) {
 }
 
 // end is called when a batch is answered.
-func (r *responder) end(m *metrics) {
+func (r *responder) end() {
 	if r.Ahead = nil; r.batch.Found != nil {
 		r.batch.Found.Forget()
 	}
-	r.tally.flush(m)
 }

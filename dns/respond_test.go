@@ -67,7 +67,7 @@ func both(t testing.TB, s *Server, r *responder, query []byte) (ok bool) {
 	if m := r.respond(tab, query, ahead[:]); string(ahead[:m]) != string(out[:n]) {
 		t.Fatalf("query %x\nalone   %x\nin a batch %x", query, out[:n], ahead[:m])
 	}
-	r.end(s.metrics)
+	r.end()
 	if n == 0 {
 		return false
 	}

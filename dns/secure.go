@@ -1,22 +1,16 @@
 package dns
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
-	"net/netip"
-	"strconv"
 	"sync"
 
-	wire "github.com/miekg/dns"
-
 	"nodenet/config/usertext/pemfile"
+	"nodenet/dns/batch"
 	"nodenet/dns/plugin"
 	"nodenet/internal/base/filestamp"
 	"nodenet/internal/base/supervise"
@@ -53,7 +47,7 @@ func (s *Server) openSecure(at site, files tlsFiles) (*server, error) {
 	if at.scheme == "tls" {
 		cfg.NextProtos = []string{"dot"}
 		v := &server{kept: kept}
-		v.close = s.serveStream(at, tls.NewListener(screened{ln}, cfg), func() { s.fail(v) }).close
+		v.close = s.serveStream(at, ln, cfg, func() { s.fail(v) }).close
 		return v, nil
 	}
 	cfg.NextProtos = []string{"h2", "http/1.1"}
@@ -62,7 +56,7 @@ func (s *Server) openSecure(at site, files tlsFiles) (*server, error) {
 		ConnContext: connContext,
 		ReadTimeout: tcpIdleTimeout, WriteTimeout: tcpWriteTimeout, IdleTimeout: tcpIdleTimeout,
 		MaxHeaderBytes: 16 << 10, ErrorLog: slog.NewLogLogger(supervise.HTTPLog(s.log), slog.LevelError),
-	}, tls.NewListener(screened{ln}, cfg), kept), nil
+	}, tls.NewListener(batch.StreamListener{Listener: screened{ln}, Timeout: tcpWriteTimeout}, cfg), kept), nil
 }
 
 // config reads the certificates. A certificate that is renewed is taken up
@@ -151,71 +145,4 @@ func (c *certificateFile) get() (*tls.Certificate, error) {
 	}
 	c.stamps = now
 	return c.cert, nil
-}
-
-// dohPath is where queries over HTTPS go (RFC 8484).
-const (
-	dohPath = "/dns-query"
-	dohType = "application/dns-message"
-)
-
-func (s *Server) dohHandler(at site) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != dohPath {
-			http.NotFound(w, r)
-			return
-		}
-		var (
-			query []byte
-			err   error
-		)
-		switch r.Method {
-		case http.MethodGet:
-			query, err = base64.RawURLEncoding.DecodeString(r.URL.Query().Get("dns"))
-		case http.MethodPost:
-			if r.Header.Get("Content-Type") != dohType {
-				http.Error(w, "the body must be "+dohType, http.StatusUnsupportedMediaType)
-				return
-			}
-			query, err = io.ReadAll(http.MaxBytesReader(w, r.Body, wire.MaxMsgSize))
-		default:
-			http.Error(w, "GET or POST", http.StatusMethodNotAllowed)
-			return
-		}
-		from, perr := netip.ParseAddrPort(r.RemoteAddr)
-		if err != nil || perr != nil {
-			http.Error(w, "no DNS message", http.StatusBadRequest)
-			return
-		}
-		var reply []byte
-		s.serve(r.Context(), s.table(at), query, netip.AddrPortFrom(from.Addr().Unmap(), from.Port()), "https",
-			func(b []byte) { reply = b })
-		if reply == nil {
-			http.Error(w, "no DNS message, or no response to it", http.StatusBadRequest)
-			return
-		}
-		w.Header().Set("Content-Type", dohType)
-		if age, ok := freshness(reply); ok {
-			w.Header().Set("Cache-Control", "max-age="+strconv.FormatUint(uint64(age), 10))
-		}
-		_, _ = io.Copy(w, bytes.NewReader(reply)) // a client that is gone is no failure
-	})
-}
-
-// freshness is the least TTL of a reply's answer (RFC 8484 section 5.1).
-func freshness(reply []byte) (ttl uint32, ok bool) {
-	m := new(wire.Msg)
-	if m.Unpack(reply) != nil || m.Rcode != wire.RcodeSuccess && m.Rcode != wire.RcodeNameError {
-		return 0, false
-	}
-	rrs := m.Answer
-	if len(rrs) == 0 {
-		rrs = m.Ns
-	}
-	for i, rr := range rrs {
-		if h := rr.Header(); i == 0 || h.Ttl < ttl {
-			ttl = h.Ttl
-		}
-	}
-	return ttl, len(rrs) > 0
 }

@@ -1,12 +1,10 @@
 package dns
 
 import (
-	"cmp"
 	"context"
-	"encoding/binary"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"runtime/debug"
@@ -15,7 +13,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"nodenet/dns/plugin/packed"
+	"nodenet/dns/batch"
 	"nodenet/internal/base/backoff"
 )
 
@@ -35,6 +33,7 @@ type streamServer struct {
 	srv *Server
 	at  site
 	ln  net.Listener
+	tls *tls.Config // nil: plain TCP
 
 	ctx    context.Context // of the questions
 	cancel context.CancelFunc
@@ -46,9 +45,9 @@ type streamServer struct {
 }
 
 // serveStream begins to accept. It calls failed when the socket fails.
-func (s *Server) serveStream(at site, ln net.Listener, failed func()) *streamServer {
+func (s *Server) serveStream(at site, ln net.Listener, cfg *tls.Config, failed func()) *streamServer {
 	t := &streamServer{
-		srv: s, at: at, ln: netutil.LimitListener(ln, maxTCPConns),
+		srv: s, at: at, ln: netutil.LimitListener(screened{ln}, maxTCPConns), tls: cfg,
 		conns: make(map[net.Conn]netip.Prefix),
 	}
 	t.ctx, t.cancel = context.WithCancel(s.background)
@@ -81,7 +80,7 @@ func (t *streamServer) accept() error {
 		}
 		t.wg.Go(func() {
 			defer t.leave(c)
-			t.serve(c, from)
+			t.serve(batch.NewStream(c, tcpWriteTimeout), from)
 		})
 	}
 }
@@ -117,7 +116,6 @@ func (t *streamServer) enter(c net.Conn, from netip.Addr) bool {
 }
 
 func (t *streamServer) leave(c net.Conn) {
-	c.Close()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.conns, c)
@@ -131,55 +129,6 @@ func (t *streamServer) idle() time.Duration {
 		return tcpHurry
 	}
 	return tcpIdleTimeout
-}
-
-// serve answers the questions of one connection until it is idle for too
-// long, ends, or sends something that is not DNS.
-func (t *streamServer) serve(c net.Conn, from netip.AddrPort) {
-	var (
-		jobs    sync.WaitGroup
-		writing sync.Mutex
-		busy    = make(chan struct{}, maxPipelined)
-		length  [2]byte
-	)
-	defer jobs.Wait()
-	ctx := connContext(t.ctx, c)
-	for {
-		if c.SetReadDeadline(time.Now().Add(t.idle())) != nil {
-			return
-		}
-		if _, err := io.ReadFull(c, length[:]); err != nil {
-			return
-		}
-		n := int(binary.BigEndian.Uint16(length[:]))
-		if n < packed.HeaderLen {
-			return
-		}
-		if !t.srv.table(t.at).limit.Allow(from.Addr(), time.Now()) {
-			t.srv.metrics.limited.Inc()
-			return
-		}
-		query := make([]byte, n)
-		if _, err := io.ReadFull(c, query); err != nil {
-			return
-		}
-		busy <- struct{}{} // a client that asks faster than we answer waits
-		jobs.Go(func() {
-			defer func() { <-busy }()
-			t.srv.serve(ctx, t.srv.table(t.at), query, from, cmp.Or(t.at.scheme, "tcp"), func(m []byte) {
-				out := append(binary.BigEndian.AppendUint16(make([]byte, 0, 2+len(m)), uint16(len(m))), m...)
-				writing.Lock()
-				defer writing.Unlock()
-				err := c.SetWriteDeadline(time.Now().Add(tcpWriteTimeout))
-				if err == nil {
-					_, err = c.Write(out)
-				}
-				if err != nil {
-					c.Close() // the reader ends too
-				}
-			})
-		})
-	}
 }
 
 // panicked counts and logs a panic.

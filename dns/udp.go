@@ -171,6 +171,7 @@ type udpLoop struct {
 	in      *batch.Reader
 	out     *batch.Writer
 	r       *responder
+	tally   tally
 	later   *replies      // for answers that come from elsewhere
 	relayed batch.Flushes // sockets to upstreams that questions went into
 }
@@ -182,15 +183,14 @@ func (u *udpServer) batch(l *udpLoop, n int) {
 		if e := recover(); e != nil {
 			u.srv.panicked("dns receive loop", e)
 		}
-		r.end(u.srv.metrics)
+		r.end()
+		l.tally.flush(u.srv.metrics)
 		l.relayed.Flush()
 		// A client that cannot be reached is no error of ours.
 		_ = out.Flush()
 	}()
 	t := u.srv.table(u.at)
-	r.Now, r.Clients, r.saved = time.Now(), u.srv.clientsNow(), u.srv.saved.Load()
-	r.near = u.srv.nearby.prefixes.Load()
-	r.routes = u.srv.routes.Load()
+	r.begin(u.srv)
 	ahead := r.lookAhead(t, n, in.Data)
 	for i := range n {
 		from := in.Addr(i)
@@ -209,7 +209,8 @@ func (u *udpServer) batch(l *udpLoop, n int) {
 			ctx = asMasqueraded(ctx)
 		} else if size := r.respond(t, query, room); size > 0 {
 			out.Reply(in, i, size)
-			u.srv.metrics.observePacked(&r.Writer, &r.tally, r.Now, 0)
+			l.tally.add(r.plan, r.Type, r.Rcode(), r.source)
+			u.srv.metrics.observePacked(&r.Writer, &l.tally, r.Now, 0)
 			continue
 		} else if r.relay != nil && u.send(l, in.Peer(i)) {
 			continue

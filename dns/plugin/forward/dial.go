@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"nodenet/config/usertext/pemfile"
+	"nodenet/dns/batch"
 	"nodenet/dns/plugin"
 	"nodenet/internal/base/filestamp"
 )
@@ -112,6 +113,9 @@ func (u *upstream) connectAt(ctx context.Context, now func() time.Time, protocol
 	}
 	if !u.secure {
 		return c, nil
+	}
+	if u.dot != nil { // its queries share the connection
+		c = batch.NewStream(c, longestWait)
 	}
 	cfg := secure.Clone()
 	cfg.ServerName, cfg.NextProtos = u.serverName(), protocols

@@ -38,11 +38,10 @@ type dot struct {
 
 // dotConn is one connection, from before its handshake.
 type dotConn struct {
-	life    context.Context // its cause is why the connection has ended
-	end     context.CancelCauseFunc
-	ready   chan struct{} // closed when conn is set
-	conn    *wire.Conn
-	writing sync.Mutex
+	life  context.Context // its cause is why the connection has ended
+	end   context.CancelCauseFunc
+	ready chan struct{} // closed when conn is set
+	conn  *wire.Conn
 
 	// Below is guarded by dot.mu.
 	waiting   map[uint16]chan []byte // by ID
@@ -182,9 +181,6 @@ func (d *dot) await(ctx context.Context, q dotQuery, query []byte) ([]byte, erro
 }
 
 func (d *dot) send(c *dotConn, query []byte) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	_ = c.conn.SetWriteDeadline(time.Now().Add(longestWait)) // Write reports a closed connection
 	if _, err := c.conn.Write(query); err == nil {
 		return
 	}

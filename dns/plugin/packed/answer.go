@@ -10,8 +10,10 @@
 package packed
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -159,6 +161,26 @@ func (a *Answer) TTL() (ttl uint32, denial bool) {
 		}
 	}
 	return ttl, denial
+}
+
+// Freshness returns how long an HTTP cache may keep a response: the least TTL of its answer section, or else of its
+// authority section (RFC 8484 section 5.1). False: it is an error, or has no such record.
+func Freshness(msg []byte) (ttl uint32, ok bool) {
+	count := cmp.Or(binary.BigEndian.Uint16(msg[6:]), binary.BigEndian.Uint16(msg[8:]))
+	if rcode := msg[3] & 0xF; count == 0 || rcode != wire.RcodeSuccess && rcode != wire.RcodeNameError {
+		return 0, false
+	}
+	ttl = math.MaxUint32
+	off := NameEnd(msg, HeaderLen) + 4
+	for range count {
+		at, end := record(msg, off)
+		if end < 0 {
+			return 0, false
+		}
+		ttl = min(ttl, binary.BigEndian.Uint32(msg[at:]))
+		off = end
+	}
+	return ttl, true
 }
 
 // SetTTLs sets the TTL of every record. The answer must not be published yet.

@@ -137,7 +137,7 @@ func (w *Writer) Limit(bufsize uint16) bool {
 	w.CD, w.DO = w.Msg[3]&0x10 != 0, false
 	w.Size, w.Bufsize = wire.MinMsgSize, Bufsize
 	if w.EDNS = w.Msg[11] != 0; !w.EDNS {
-		w.Size = min(w.Size, len(w.Out)-OPTLen)
+		w.fitRoom()
 		return len(w.Msg) == off
 	}
 	// Version 0, no options; flags other than DO are ignored (RFC 6891 section
@@ -155,8 +155,15 @@ func (w *Writer) Limit(bufsize uint16) bool {
 		w.Bufsize = bufsize
 	}
 	w.Size = max(w.Size, int(min(binary.BigEndian.Uint16(opt[3:]), w.Bufsize))) - OPTLen
-	w.Size = min(w.Size, len(w.Out)-OPTLen)
+	w.fitRoom()
 	return true
+}
+
+// fitRoom bounds the answer by Out, which is the only bound on a stream.
+func (w *Writer) fitRoom() {
+	if room := len(w.Out) - OPTLen; w.Stream || w.Size > room {
+		w.Size = room
+	}
 }
 
 // BatchSize is how many questions are read together at most.

@@ -12,6 +12,7 @@ import (
 type Writer struct {
 	Question        // in hand
 	Out      []byte // room for the answer
+	Stream   bool   // the client's UDP size does not apply
 	Now      time.Time
 	Clients  Clients // nil: none is known
 	Ahead    *Batch  // that the question is of; nil: it was read by itself
@@ -73,6 +74,9 @@ func (w *Writer) Header(aa, ad bool, rcode uint8, an, ns, ar uint16) int {
 	binary.BigEndian.PutUint64(out[4:], 1<<48|uint64(an)<<32|uint64(ns)<<16|uint64(ar))
 	return HeaderLen + copy(out[HeaderLen:], q[HeaderLen:w.End+4])
 }
+
+// Rcode returns the code of the response that was written last.
+func (w *Writer) Rcode() uint8 { return w.Out[3] & 0xF }
 
 // Fits reports whether so many bytes of records may be sent.
 func (w *Writer) Fits(records int) bool { return w.End+4+records <= w.Size }
