@@ -58,25 +58,30 @@ type dotQuery struct {
 	before   int // the connection's responses when it began
 }
 
-// exchange sends a query, and sends it again if a connection that had worked ends first.
 func (d *dot) exchange(ctx context.Context, m *wire.Msg) (*wire.Msg, error) {
 	query, err := m.Pack()
 	if err != nil {
 		return nil, err
 	}
+	msg, err := d.roundTrip(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	r := new(wire.Msg)
+	err = r.Unpack(msg)
+	r.Id = m.Id
+	return r, err
+}
+
+// roundTrip sends a packed query, and sends it again if a connection that had worked ends first. It overwrites the ID.
+func (d *dot) roundTrip(ctx context.Context, query []byte) ([]byte, error) {
 	for {
 		q := d.begin()
 		binary.BigEndian.PutUint16(query, q.id)
 		msg, err := d.await(ctx, q, query)
 		worked := d.finish(q, errors.Is(ctx.Err(), context.DeadlineExceeded))
-		switch {
-		case err == nil:
-			r := new(wire.Msg)
-			err = r.Unpack(msg)
-			r.Id = m.Id
-			return r, err
-		case !worked || q.life.Err() == nil || ctx.Err() != nil:
-			return nil, err
+		if err == nil || !worked || q.life.Err() == nil || ctx.Err() != nil {
+			return msg, err
 		}
 	}
 }

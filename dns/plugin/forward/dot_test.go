@@ -25,6 +25,7 @@ type dotServer struct {
 	addr, cert  string
 	conns, dead atomic.Int64 // connections up to dead lose all that is sent to the client
 	each        atomic.Int64 // responses until it closes a connection; 0: no limit
+	queries     atomic.Int64 // without probes
 	burst       sync.WaitGroup
 }
 
@@ -61,6 +62,9 @@ func (s *dotServer) serve(c *wire.Conn) {
 		name := q.Question[0].Name
 		r := new(wire.Msg).SetReply(q)
 		plugintest.Says("TXT "+name)(r, true)
+		if name != "." {
+			s.queries.Add(1)
+		}
 		if strings.HasPrefix(name, "burst") {
 			s.burst.Done()
 			go func() {
@@ -73,16 +77,36 @@ func (s *dotServer) serve(c *wire.Conn) {
 	}
 }
 
+// directive forwards to the server, and then to others.
+func (s *dotServer) directive(others, options string) string {
+	return fmt.Sprintf("forward . tls://%s %s {\ntls %s\ntls_servername dns.example\n%s\n}",
+		s.addr, others, s.cert, options)
+}
+
+func relayTXT(t testing.TB, b *plugintest.Block, name string) string {
+	return plugintest.Data(exchangeUDP(t, b, new(wire.Msg).SetQuestion(name, wire.TypeTXT)))
+}
+
 func TestDoTSharesConnections(t *testing.T) {
 	t.Parallel()
+	t.Run("chain", func(t *testing.T) {
+		sharesConnections(t, func(t testing.TB, b *plugintest.Block, name string) string {
+			return plugintest.Data(ask(t, b, name, "TXT"))
+		})
+	})
+	t.Run("relay", func(t *testing.T) { sharesConnections(t, relayTXT) })
+}
+
+func sharesConnections(t *testing.T, query func(testing.TB, *plugintest.Block, string) string) {
+	t.Parallel()
 	s := newDoTServer(t)
-	b := running(t, fmt.Sprintf("forward . tls://%s {\ntls %s\ntls_servername dns.example\n}", s.addr, s.cert))
+	b := running(t, s.directive("", ""))
 	queries := func(prefix string, n int) {
 		var wg sync.WaitGroup
 		for i := range n {
 			name := fmt.Sprintf("%s%d.example.", prefix, i)
 			wg.Go(func() {
-				if got := plugintest.Data(ask(t, b, name, "TXT")); !strings.Contains(got, name) {
+				if got := query(t, b, name); !strings.Contains(got, name) {
 					t.Errorf("%s: %s", name, got)
 				}
 			})
@@ -97,6 +121,59 @@ func TestDoTSharesConnections(t *testing.T) {
 	s.dead.Store(s.conns.Load())
 	s.each.Store(3)
 	queries("after-failover", 20)
+}
+
+// The chain takes over a late query without sending it again.
+func TestDoTRelayIsLate(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		second func(*wire.Msg, bool) bool
+		slow   bool // the first upstream responds once the second is asked
+		want   string
+	}{
+		"the late response counts": {second: plugintest.Silent, slow: true, want: "burst.example."},
+		"the next upstream wins":   {second: plugintest.Says("TXT second"), want: "second"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first := newDoTServer(t)
+			first.burst.Add(2)
+			release := sync.OnceFunc(first.burst.Done)
+			defer release()
+			second := plugintest.NewUpstream(t, func(r *wire.Msg, tcp bool) bool {
+				if c.slow && r.Question[0].Name != "." {
+					release()
+				}
+				return c.second(r, tcp)
+			})
+			b := running(t, first.directive(second.Addr.String(), "policy sequential\nread_timeout 100ms"))
+			if got := relayTXT(t, b, "burst.example."); !strings.Contains(got, c.want) {
+				t.Errorf("response %s, want %s", got, c.want)
+			}
+			plugintest.WaitFor(t, "the query", func() bool { return first.queries.Load() > 0 })
+			if n, open := first.queries.Load(), forwardOf(b).inflight.Load(); n != 1 || open != 0 {
+				t.Errorf("%d queries were sent, and %d are in flight", n, open)
+			}
+		})
+	}
+}
+
+// Queries reuse one connection, and notice when the server has closed it. See NLnetLabs/unbound#1271 and
+// AdguardTeam/dnsproxy#3.
+func TestDoTRelayReusesConnection(t *testing.T) {
+	t.Parallel()
+	const queries, each = 30, 10
+	s := newDoTServer(t)
+	s.each.Store(each)
+	b := running(t, s.directive("", "expire 1h"))
+	for i := range queries {
+		name := fmt.Sprintf("host%d.example.", i)
+		if got := relayTXT(t, b, name); !strings.Contains(got, name) {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+	if n := s.conns.Load(); n > 2*queries/each { // probes take some
+		t.Errorf("%d connections", n)
+	}
 }
 
 // A certificate that is valid only by another clock. The same address serves plain DNS, as public resolvers do.

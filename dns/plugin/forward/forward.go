@@ -1,8 +1,8 @@
 // Package forward sends questions on to other servers.
 //
 //	chain ── Serve ──► race ──► upstream ──► pool of UDP sockets, or TCP, TLS, HTTPS
-//	                                            ▲
-//	receive loop ── Relay ──────────────────────┘
+//	                                            ▲                        ▲
+//	receive loop ── Relay ──────────────────────┴────────────────────────┘
 package forward
 
 import (
@@ -263,7 +263,7 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 	if t != nil {
 		begin = t.start
 	}
-	if t != nil && t.msg != nil && f.flushedSince(t.start) {
+	if t != nil && (t.msg != nil || t.pending != nil) && f.flushedSince(t.start) {
 		t = nil // the cache would take its response for one to a query that began now
 	}
 	limited, cancel := context.WithDeadline(ctx, begin.Add(f.timeout()))

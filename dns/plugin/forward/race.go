@@ -88,6 +88,16 @@ func (r *race) first(ctx context.Context, t *attempt) time.Duration {
 		r.runs = append(r.runs, run{start: time.Now()})
 		r.results <- result{msg: t.msg, err: t.err, known: true}
 		return r.f.timeout()
+	case t.pending != nil:
+		r.runs = append(r.runs, run{start: t.start, late: true})
+		go func() {
+			select {
+			case a := <-t.pending:
+				r.results <- a
+			case <-ctx.Done():
+			}
+		}()
+		return r.next(ctx)
 	}
 	r.ask(ctx, t.tcp)
 	if t.late { // it is asked along with the next one

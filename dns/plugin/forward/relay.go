@@ -19,7 +19,7 @@ import (
 // goroutine, timer or unpacked message is made for it. Anything but a plain
 // answer, such as an error, a failure or a truncated one, goes to the chain
 // together with the question (attempt), so that it goes on from there and does not
-// ask again.
+// ask again. A query to a DoT upstream differs only in its goroutine: see overTLS.
 
 // relayed is a question of a receive loop that waits for an answer.
 type relayed struct {
@@ -31,6 +31,8 @@ type relayed struct {
 	start  time.Time
 	late   time.Time // the upstream is in doubt from then on; zero: it already is
 	until  time.Time // the chain takes over
+
+	pending chan result // see overTLS; nil: UDP
 }
 
 // Forwards implements plugin.Relay.
@@ -54,6 +56,10 @@ func (f *Forward) Relay(ctx context.Context, q *packed.Question, now time.Time, 
 		return false // the chain refuses it
 	}
 	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(f.patience(up, more))}
+	if up.dot != nil {
+		go r.overTLS(up.passOn(q))
+		return true
+	}
 	if r.until = r.late; !more {
 		r.until = now.Add(f.timeout())
 	}
@@ -88,7 +94,7 @@ func (f *Forward) pick() (u *upstream, more bool) {
 		u := all[(first+i)%len(all)]
 		switch {
 		case u.looping.Load() || u.down.Load() || f.isOwn(u.addr):
-		case u.secure || f.failing(u) || u.returns.Load():
+		case u.doh != nil || f.failing(u) || u.returns.Load():
 			return nil, false
 		default:
 			return u, len(all) > 1
@@ -109,6 +115,9 @@ func (u *upstream) passOn(q *packed.Question) []byte {
 	b = append(b, 0, 0, byte(wire.TypeOPT), byte(packed.Bufsize>>8), byte(packed.Bufsize&0xFF), 0, 0, 0, 0, 0, 0)
 	if q.DO {
 		b[len(b)-4] = 0x80
+	}
+	if u.secure { // cookies protect only UDP
+		return b
 	}
 	return u.cookies.put(b, 0)
 }
@@ -136,6 +145,7 @@ func (r *relayed) answered(a *arrival) {
 	switch {
 	case errors.Is(a.err, errNoAnswer):
 		t.late = true
+		t.pending = r.pending
 	case a.err != nil:
 		f.failed(r.up)
 		f.metrics.count(r.up, 0, a.err)
@@ -203,6 +213,8 @@ type attempt struct {
 	late  bool // no answer yet
 	used  atomic.Bool
 	start time.Time // of the question
+
+	pending <-chan result // of a late query over TLS. Over UDP the chain joins it by asking again.
 }
 
 type attemptKey struct{}
