@@ -25,6 +25,15 @@ const anyone, kid, admin, paused = "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0
 
 // blocking starts a server with lists, rules and groups. more are further lines of the list "ads".
 func blocking(t testing.TB, more string) (*Server, netip.AddrPort) {
+	directives, load := blocklists(t, more)
+	s, at := serving(t, directives)
+	load(s)
+	return s, at
+}
+
+// blocklists returns the directives for blocking, and a function that gives a server the lists. The upstream has N
+// addresses for manyN.example.
+func blocklists(t testing.TB, more string) (directives string, load func(*Server)) {
 	up := newUpstream(t, func(r *wire.Msg, _ bool) bool {
 		name, address := r.Question[0].Name, "192.0.2.1"
 		if r.Compress = true; strings.HasPrefix(name, "cloak") {
@@ -34,6 +43,11 @@ func blocking(t testing.TB, more string) (*Server, netip.AddrPort) {
 			address = "127.0.0.1"
 		}
 		r.Answer = append(r.Answer, rr(name+" 300 A "+address))
+		var many int
+		_, _ = fmt.Sscanf(strings.ToLower(name), "many%d.", &many) // other names have one
+		for i := 2; i <= many; i++ {
+			r.Answer = append(r.Answer, rr(fmt.Sprintf("%s 300 A 192.0.2.%d", name, i)))
+		}
 		return true
 	})
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -58,15 +72,17 @@ func blocking(t testing.TB, more string) (*Server, netip.AddrPort) {
 	}
 	workload := &state.EndpointView{Endpoint: &state.Endpoint{Namespace: "default",
 		Addrs: []netip.Addr{addr(anyone), addr(kid), addr(admin), addr(paused)}}}
-	s, at := serving(t, fmt.Sprintf("blocklist\ncache\ncluster\nforward corp.example %s\nforward . %[1]s", up.Addr))
-	setView(s, state.NewView(state.View{Rev: 1, DNS: d,
+	view := state.NewView(state.View{Rev: 1, DNS: d,
 		Names: []spec.Name{{Name: "nas.ads.example", Type: "A", Target: "192.0.2.9"}}},
-		[]*state.EndpointView{workload}, slices.Collect(testView().Services())))
-	waitFor(t, "the lists", func() bool {
-		return s.Status().Applied == 1 &&
-			!slices.ContainsFunc(s.lists.Status(), func(l api.BlocklistStatus) bool { return l.Entries == 0 })
-	})
-	return s, at
+		[]*state.EndpointView{workload}, slices.Collect(testView().Services()))
+	directives = fmt.Sprintf("blocklist\ncache\ncluster\nforward corp.example %s\nforward . %[1]s", up.Addr)
+	return directives, func(s *Server) {
+		setView(s, view)
+		waitFor(t, "the lists", func() bool {
+			return s.Status().Applied == 1 &&
+				!slices.ContainsFunc(s.lists.Status(), func(l api.BlocklistStatus) bool { return l.Entries == 0 })
+		})
+	}
 }
 
 func TestBlocking(t *testing.T) {

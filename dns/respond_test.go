@@ -119,7 +119,7 @@ func questions(t testing.TB, name string, each func(m []byte)) {
 			case 2:
 				m.SetEdns0(1232, true)
 				o := m.IsEdns0()
-				switch rand.IntN(4) {
+				switch rand.IntN(5) {
 				case 0:
 					o.SetVersion(1)
 				case 1:
@@ -128,6 +128,8 @@ func questions(t testing.TB, name string, each func(m []byte)) {
 					o.Option = append(o.Option, &wire.EDNS0_COOKIE{Code: wire.EDNS0COOKIE, Cookie: "0123456789abcdef"})
 				case 3:
 					o.SetZ(0x7FFF)
+				case 4:
+					o.Option = append(o.Option, &wire.EDNS0_PADDING{Padding: make([]byte, rand.IntN(128))})
 				}
 			case 3:
 				m.Question[0].Name = mixCase(name)

@@ -3,7 +3,6 @@ package dns
 import (
 	"bytes"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
@@ -22,47 +21,6 @@ import (
 	"nodenet/dns/plugin/packed"
 	"nodenet/dns/plugin/plugintest"
 )
-
-// TestPipelining: over TCP a slow question does not hold up the quick ones
-// behind it, and every answer belongs to its question.
-func TestPipelining(t *testing.T) {
-	release := make(chan struct{})
-	u := newUpstream(t, func(r *wire.Msg, tcp bool) bool {
-		if r.Question[0].Name == "slow.example." {
-			<-release
-		}
-		return says("A 192.0.2.7")(r, tcp)
-	})
-	port := freePort(t)
-	running(t, Options{Servers: servers(t, fmt.Sprintf(".:%d {\n cluster\n forward . %s\n}\n", port, u.Addr))},
-		testView(), addr("127.0.0.1"))
-	c, err := wire.DialTimeout("tcp", fmt.Sprintf("127.0.0.1:%d", port), time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	names := []string{"slow.example.", "web-service.apps.svc.cluster.local.", "quick.example."}
-	for i, n := range names {
-		m := new(wire.Msg)
-		m.SetQuestion(n, wire.TypeA)
-		m.Id = uint16(i)
-		if err := c.WriteMsg(m); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for i := range names {
-		if i == 2 {
-			close(release)
-		}
-		r, err := c.ReadMsg()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := names[r.Id]; got != r.Question[0].Name || i < 2 && r.Id == 0 || i == 2 && r.Id != 0 {
-			t.Errorf("answer %d is %d, about %s", i, r.Id, r.Question[0].Name)
-		}
-	}
-}
 
 // TestStreamGarbage: what is no DNS ends the connection, and faulty messages
 // are answered.
@@ -160,15 +118,7 @@ func TestTLS(t *testing.T) {
 	text := fmt.Sprintf("tls://.:%d https://.:%d {\n tls %s %s\n cluster\n template ANY ANY example {\n expr proto() in ['tls', 'https']\n answer \"{{ .Name }} 60 IN A 192.0.2.7\"\n }\n}\n", tlsPort, webPort, cert, key)
 	s := running(t, Options{Servers: servers(t, text)}, testView())
 	setAddrs(s, addr("127.0.0.1"))
-	trust := func() *tls.Config {
-		pem, err := os.ReadFile(cert)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pool := x509.NewCertPool()
-		pool.AppendCertsFromPEM(pem)
-		return &tls.Config{RootCAs: pool, ServerName: "dns.example"}
-	}
+	trust := func() *tls.Config { return trusting(t, cert) }
 	over := func() string {
 		c := wire.Client{Net: "tcp-tls", TLSConfig: trust(), Timeout: 20 * time.Second}
 		m := new(wire.Msg)

@@ -10,7 +10,7 @@ import (
 )
 
 // Question is a plain question: one of class IN, for a name without escapes,
-// with no EDNS options. Its strings are valid as long as the message.
+// with no EDNS option but padding. Its strings are valid as long as the message.
 type Question struct {
 	Msg          []byte    // as it came
 	Name         string    // lower-case, fully qualified
@@ -140,14 +140,14 @@ func (w *Writer) Limit(bufsize uint16) bool {
 		w.fitRoom()
 		return len(w.Msg) == off
 	}
-	// Version 0, no options; flags other than DO are ignored (RFC 6891 section
-	// 6.1.4).
-	if len(w.Msg) != off+OPTLen {
+	// Version 0; flags other than DO are ignored (RFC 6891 section 6.1.4).
+	if len(w.Msg) < off+OPTLen {
 		return false
 	}
 	opt := w.Msg[off:]
 	if opt[0] != 0 || binary.BigEndian.Uint16(opt[1:]) != wire.TypeOPT ||
-		opt[5] != 0 || opt[6] != 0 || opt[9] != 0 || opt[10] != 0 {
+		opt[5] != 0 || opt[6] != 0 ||
+		int(binary.BigEndian.Uint16(opt[9:])) != len(opt)-OPTLen || !isPadding(opt[OPTLen:]) {
 		return false
 	}
 	w.DO = opt[7]&0x80 != 0
@@ -157,6 +157,14 @@ func (w *Writer) Limit(bufsize uint16) bool {
 	w.Size = max(w.Size, int(min(binary.BigEndian.Uint16(opt[3:]), w.Bufsize))) - OPTLen
 	w.fitRoom()
 	return true
+}
+
+// isPadding reports whether the options of a query are none, or only padding. Clients of TLS and HTTPS pad their
+// queries (RFC 8467), and the response does not depend on it.
+func isPadding(options []byte) bool {
+	const head = 4 // code and length
+	return len(options) == 0 || len(options) >= head && binary.BigEndian.Uint16(options) == wire.EDNS0PADDING &&
+		int(binary.BigEndian.Uint16(options[2:])) == len(options)-head
 }
 
 // fitRoom bounds the answer by Out, which is the only bound on a stream.
