@@ -71,7 +71,7 @@ func (b *bench) all(want func(string) bool) error {
 		name string
 		run  func() error
 	}{{"cluster", b.cluster}, {"latency", b.latency}, {"hit", b.hit}, {"miss", b.miss}, {"change", b.change},
-		{"blocking", b.blocking}} {
+		{"blocking", b.blocking}, {"transports", b.transports}} {
 		if !want(part.name) {
 			continue
 		}
@@ -82,22 +82,16 @@ func (b *bench) all(want func(string) bool) error {
 	return nil
 }
 
-// compete measures servers in paired rounds, and returns the queries a CPU-second of each, by name, a value a round.
-// questions returns a server's workload, and how many of its queries a round sends; 0: as many as b.each allows.
+// compete returns the rates of saturated servers. questions returns a server's workload, and how many of its queries a
+// round sends; 0: as many as b.each allows.
 func (b *bench) compete(servers []*server, questions func(*server) (workload, int)) (map[string][]float64, error) {
 	from := 0
-	measure := func(i int) (float64, error) {
-		s := servers[i]
+	return b.rates(servers, func(s *server) (t tally, err error) {
 		w, limit := questions(s)
 		each := b.each
 		if limit > 0 {
 			each = time.Minute
 		}
-		before, err := s.cpu()
-		if err != nil {
-			return 0, err
-		}
-		var t tally
 		err = s.beside(func() (err error) {
 			t, err = saturate(s.port, w, &from, each, limit)
 			return err
@@ -105,6 +99,19 @@ func (b *bench) compete(servers []*server, questions func(*server) (workload, in
 		if err == nil && !strings.HasSuffix(s.name, "echo") {
 			err = t.check(w)
 		}
+		return t, err
+	})
+}
+
+// rates measures servers in paired rounds, and returns the queries a CPU-second of each, by name, a value a round.
+func (b *bench) rates(servers []*server, load func(*server) (tally, error)) (map[string][]float64, error) {
+	measure := func(i int) (float64, error) {
+		s := servers[i]
+		before, err := s.cpu()
+		if err != nil {
+			return 0, err
+		}
+		t, err := load(s)
 		time.Sleep(10 * time.Millisecond) // for the queries that are left
 		after, cpuErr := s.cpu()
 		if err := errors.Join(err, cpuErr); err != nil {

@@ -77,8 +77,7 @@ func defaultCache() string {
 // the host. Packets there pass its nft rules and connection tracking, so Unbound is measured both outside and inside.
 func (b *bench) blocking() (err error) {
 	ctx, port, list := context.Background(), b.port(), filepath.Join(b.dir, "blocked.hosts")
-	exe, err := os.Executable()
-	if err = errors.Join(err, conf(list, "%s", blockedLines("0.0.0.0 %s\n"))); err != nil {
+	if err := conf(list, "%s", blockedLines("0.0.0.0 %s\n")); err != nil {
 		return err
 	}
 	up, err := b.own("upstream", "upstream", clientCore, 0)
@@ -100,14 +99,11 @@ func (b *bench) blocking() (err error) {
 		if build.Program("nodectl") != "" {
 			cache = "cache 3600"
 		}
-		l, err := lab.Up(ctx, lab.Options{Name: fmt.Sprint("benchdns", i), Nodes: 1,
-			Binary:   cmp.Or(build.Program("nodectl"), filepath.Join(filepath.Dir(exe), "nodectl")),
-			Nodefile: fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\n"+cache, up.port)})
+		l, d, err := daemonInLab(i, build, port, fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\n"+cache, up.port))
 		if err != nil {
 			return err
 		}
 		labs = append(labs, l)
-		d := &server{name: build.Name, port: port, pid: l.Node(1).Proc.PID, netns: l.Node(1).Netns}
 		daemons = append(daemons, d)
 		var rules []spec.DNSRule
 		if i == len(builds) {
@@ -122,13 +118,11 @@ func (b *bench) blocking() (err error) {
 	client := labs[0].Node(1).Client()
 	defer client.Close()
 	inLab := func(s, beside *server, name string, core int) (*server, error) { // starts a copy of a running server
-		s, err := start(name, s.dir, s.port, core, append([]string{"nsenter", "--net=" + beside.netns}, s.cmd.Args...)...)
-		if err != nil {
-			return nil, err
+		s, err := startIn(beside.netns, name, s.dir, s.port, core, s.cmd.Args...)
+		if err == nil {
+			others = append(others, s)
 		}
-		s.netns = beside.netns
-		others = append(others, s)
-		return s, s.beside(s.wait)
+		return s, err
 	}
 	for _, d := range daemons {
 		if _, err := inLab(up, d, "upstream of "+d.name, clientCore); err != nil {
@@ -167,6 +161,20 @@ func (b *bench) blocking() (err error) {
 	memory("after a refresh", "VmRSS:")
 	memory("peak", "VmHWM:")
 	return nil
+}
+
+// daemonInLab starts the i-th lab, with one node that serves DNS on a port. The caller takes the lab down.
+func daemonInLab(i int, build paired.Build, port int, nodefile string) (*lab.Lab, *server, error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return nil, nil, err
+	}
+	l, err := lab.Up(context.Background(), lab.Options{Name: fmt.Sprint("benchdns", i), Nodes: 1, Nodefile: nodefile,
+		Binary: cmp.Or(build.Program("nodectl"), filepath.Join(filepath.Dir(exe), "nodectl"))})
+	if err != nil {
+		return nil, nil, err
+	}
+	return l, &server{name: build.Name, port: port, pid: l.Node(1).Proc.PID, netns: l.Node(1).Netns}, nil
 }
 
 // subscribe gives a node the list and the rules, and waits until it blocks its names.

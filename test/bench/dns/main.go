@@ -48,7 +48,8 @@ func run() error {
 	rounds := flag.Int("rounds", 5, "dozens of rounds for the latency")
 	each := flag.Duration("time", 200*time.Millisecond, "time of one server in one round")
 	limit := flag.Duration("limit", 2*time.Minute, "time after which a comparison ends, even if its interval is wider than ±5 %")
-	only := flag.String("only", "", "measurements, separated by commas: cluster, hit, miss, latency, change, blocking (default all)")
+	only := flag.String("only", "", "measurements, separated by commas: cluster, hit, miss, latency, change, "+
+		"blocking, transports (default all)")
 	flag.Parse()
 	if *serve != "" {
 		return serveAs(*serve, *port, *up)
@@ -105,6 +106,14 @@ func (s *server) beside(f func() error) error {
 
 // start runs a command on a core and waits until its port answers.
 func start(name, dir string, port, core int, argv ...string) (*server, error) {
+	return startIn("", name, dir, port, core, argv...)
+}
+
+// startIn is start in a network namespace, given by its path; empty: the benchmark's.
+func startIn(netns, name, dir string, port, core int, argv ...string) (*server, error) {
+	if netns != "" {
+		argv = append([]string{"nsenter", "--net=" + netns}, argv...)
+	}
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Dir = dir
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -130,8 +139,8 @@ func start(name, dir string, port, core int, argv ...string) (*server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	s := &server{name: name, port: port, cmd: cmd, dir: dir, pid: cmd.Process.Pid}
-	if err := s.wait(); err != nil {
+	s := &server{name: name, port: port, cmd: cmd, dir: dir, pid: cmd.Process.Pid, netns: netns}
+	if err := s.beside(s.wait); err != nil {
 		s.stop()
 		text, _ := os.ReadFile(log.Name())
 		return nil, fmt.Errorf("start %s: %w\n%s", name, err, text)

@@ -38,17 +38,23 @@ func (p peer) launch(base string, port, up int) (*server, error) {
 		return nil, err
 	}
 	argv := p.argv(dir, port)
-	exe, err := exec.LookPath(argv[0])
-	if err != nil {
-		if exe, err = exec.LookPath("/usr/sbin/" + argv[0]); err != nil {
-			return nil, nil
-		}
+	if argv[0] = findPeer(argv[0]); argv[0] == "" {
+		return nil, nil
 	}
-	argv[0] = exe
 	if err := p.write(dir, port, up); err != nil {
 		return nil, err
 	}
 	return start(p.name, dir, port, serverCore, argv...)
+}
+
+// findPeer returns the path of a program, or "" when it is not installed.
+func findPeer(name string) string {
+	for _, path := range []string{name, "/usr/sbin/" + name} {
+		if exe, err := exec.LookPath(path); err == nil {
+			return exe
+		}
+	}
+	return ""
 }
 
 // zoneFiles writes the zones of names and of addresses.
