@@ -8,7 +8,7 @@ import (
 	"nodenet/dns/plugin/packed"
 )
 
-// A plain question over UDP is answered inside the receive loop if possible. The loop asks the
+// A plain question is answered without the chain if possible, on any transport. The responder asks the
 // plugins of the block in their order: each is a Bystander, a Filter, a Responder, a Cache, a Completer
 // or a Relay. Any other plugin ends that path, and the chain answers. Both ways send the same bytes.
 
