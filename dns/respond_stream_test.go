@@ -119,7 +119,7 @@ func randomQuery(random *rand.Rand) *wire.Msg {
 			opt.Option = append(opt.Option, option)
 		}
 	}
-	if rarely() && rarely() {
+	if random.IntN(64) == 0 {
 		opt.SetVersion(1)
 	}
 	return m

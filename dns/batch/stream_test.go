@@ -8,11 +8,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"nodenet/test/harness/bubble"
 )
 
 // piped runs a test with a Stream whose peer gets each write to the connection with one read.
 func piped(t *testing.T, test func(t *testing.T, s *Stream, peer net.Conn)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		c, peer := net.Pipe()
 		defer c.Close()
 		defer peer.Close()

@@ -99,7 +99,8 @@ func (b *bench) blocking() (err error) {
 		if build.Program("nodectl") != "" {
 			cache = "cache 3600"
 		}
-		l, d, err := daemonInLab(i, build, port, fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\n"+cache, up.port))
+		text := fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\n"+cache, up.port)
+		l, d, err := daemonInLab(i, build, port, text)
 		if err != nil {
 			return err
 		}
