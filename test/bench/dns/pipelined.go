@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -88,8 +90,11 @@ func (p pipelined) exchangeDNS(c net.Conn, queries [][]byte, see func([]byte)) e
 	conn := &wire.Conn{Conn: c}
 	for i := range len(queries) + p.window {
 		if i >= p.window {
+			if p.transport == overUDP { // Unbound drops a query now and then
+				_ = c.SetReadDeadline(time.Now().Add(time.Second)) // the read reports a closed socket
+			}
 			response, err := conn.ReadMsgHeader(nil)
-			if err != nil {
+			if lost := p.transport == overUDP && errors.Is(err, os.ErrDeadlineExceeded); err != nil && !lost {
 				return err
 			}
 			see(response)
