@@ -2,9 +2,8 @@
 // on miekg/dns.
 //
 //	UDP, TCP sockets, each bound to one address   (udp.go, listen.go)
-//	       │          └─ plain questions over UDP: packed answers, in the
-//	       │             receive loop             (respond.go); what only an
-//	       │             upstream knows is relayed from there    (relay.go)
+//	       │          └─ plain queries: packed answers (respond.go); over UDP,
+//	       │             misses are relayed to an upstream  (relay.go)
 //	       │ message checks, EDNS              (serve.go)
 //	       ▼
 //	table of the socket: longest zone match ─► server block   (block.go)
