@@ -291,6 +291,7 @@ delete element inet nodenet polin { 10.244.0.3 : CLASS }
 delete element bridge nodenet policed { 10.244.0.3 : 02:00:00:00:00:01 }
 `},
 		{"the last that the policy selects", func() { delete(w.endpoints, "web1.a") }, `
+flush chain inet nodenet forward
 flush chain inet nodenet permit
 flush chain bridge nodenet lift
 delete chain inet nodenet ingress

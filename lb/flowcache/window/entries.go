@@ -73,7 +73,7 @@ func (es entries) execute(operation int, from, to netip.AddrPort, more ...*nl.Rt
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|operation, unix.NLM_F_ACK)
 	req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: es.socket}}
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: uint8(rtnl.FamilyOf(from.Addr())), Version: nl.NFNETLINK_V0})
-	req.AddData(tuple(from, to))
+	req.AddData(rtnl.TCPTuple(nl.CTA_TUPLE_ORIG, from, to))
 	for _, attr := range more {
 		req.AddData(attr)
 	}
@@ -82,22 +82,6 @@ func (es entries) execute(operation int, from, to netip.AddrPort, more ...*nl.Rt
 		return nil, fmt.Errorf("ask conntrack: %w", err)
 	}
 	return msgs, nil
-}
-
-func tuple(from, to netip.AddrPort) *nl.RtAttr {
-	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
-	if from.Addr().Is6() {
-		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
-	}
-	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_ORIG, nil)
-	addrs := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil)
-	addrs.AddRtAttr(source, from.Addr().AsSlice())
-	addrs.AddRtAttr(destination, to.Addr().AsSlice())
-	ports := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_PROTO, nil)
-	ports.AddRtAttr(nl.CTA_PROTO_NUM, []byte{unix.IPPROTO_TCP})
-	ports.AddRtAttr(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(from.Port()))
-	ports.AddRtAttr(nl.CTA_PROTO_DST_PORT, nl.BEUint16Attr(to.Port()))
-	return tuple
 }
 
 func parseEntry(msg []byte) (e entry) {
