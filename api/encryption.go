@@ -27,6 +27,7 @@ type EncryptedWay struct {
 	Handshake spec.Time      `json:"handshake,omitzero"` // WireGuard's last
 	Sent      uint64         `json:"sentBytes"`
 	Received  uint64         `json:"receivedBytes"`
+	Shortcut  bool           `json:"shortcut,omitempty"` // busy traffic to the node skips VXLAN
 }
 
 // What an operator can want, and the first and last phase.

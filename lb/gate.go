@@ -13,6 +13,7 @@ import (
 // but only rules can refuse those of others.
 //
 //	from phase trial on   tunnel addresses pass only on the WireGuard device, and translation leads nobody to them
+//	                      only they and laptops send on that device: package shortcut takes workloads' packets earlier
 //	in phase on           VXLAN of encrypted networks passes only there, and only between tunnel addresses
 //	                      packets from or to their ranges neither come in nor leave by the underlay, except in
 //	                      connections that others than workloads open to unassigned addresses
@@ -107,7 +108,7 @@ const deviceMSS = 1280 - 80 - 60
 // leave. Only conditional rules end a base chain, or it would look like a firewall.
 func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 	g := &t.gate
-	var pre, in, out, vxlans, plainIn, plainOut, plainNew, opened, toDevice []nft.Rule
+	var pre, in, out, sources, vxlans, plainIn, plainOut, plainNew, opened, toDevice []nft.Rule
 	replies, checkReplies := repliesFromHost()
 	denied := func(matches ...nft.Stmt) nft.Rule { return append(matches, nft.Count{}, nft.Drop) }
 	if g.link != "" {
@@ -117,7 +118,8 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 		beside := func(f nft.Field, address nft.MatchAddr) nft.Rule {
 			return denied(address, nft.MatchDevice{F: f, Not: true, Pattern: g.link}, nft.MatchDevice{F: f, Not: true, Pattern: "lo"})
 		}
-		pre = []nft.Rule{beside(nft.Iif, from), beside(nft.Iif, to)}
+		pre = []nft.Rule{beside(nft.Iif, from), beside(nft.Iif, to), {by(nft.Iif), nft.Jump("gate_sources")}}
+		sources = []nft.Rule{{from, nft.Return}}
 		in = []nft.Rule{{from, to, by(nft.Iif), nft.Accept}}
 		out = []nft.Rule{denied(to, nft.MatchDNAT{}, nft.MatchReply{Not: true}), {from, to, by(nft.Oif), nft.Accept},
 			beside(nft.Oif, from), beside(nft.Oif, to)}
@@ -126,8 +128,10 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 				return nft.Rule{fullTCP, nft.MatchSyn{}, by(f), nft.ClampMSS{Size: deviceMSS}}
 			}
 			pre = append(pre, clamp(nft.Iif))
+			sources = append(sources, nft.Rule{nft.MatchAddr{F: saddr, Prefix: t.devices.addrs}, nft.Return})
 			toDevice = []nft.Rule{clamp(nft.Oif), replies}
 		}
+		sources = append(sources, denied())
 	}
 	var ports []uint16
 	for _, x := range g.vxlans {
@@ -169,7 +173,7 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 		{Name: "gate_out", Type: "filter", Hook: "postrouting", Priority: 110, Rules: out}, // as packets leave
 		{Name: "gate_vxlan", Rules: vxlans}, {Name: "gate_plain_in", Rules: plainIn}, {Name: "gate_plain_out", Rules: plainOut},
 		{Name: "gate_plain_new", Rules: plainNew}, {Name: "gate_opened", Rules: opened},
-		{Name: "gate_device", Rules: toDevice}, checkReplies,
+		{Name: "gate_sources", Rules: sources}, {Name: "gate_device", Rules: toDevice}, checkReplies,
 	}
 }
 

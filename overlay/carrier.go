@@ -17,7 +17,7 @@ type NextHop struct {
 // share neither a tunnel nor a LAN.
 func CarrierHop(v *state.View, node *state.NodeView, to netip.Addr) NextHop {
 	if n := carrierNetwork(v, node); n != nil {
-		return NextHop{Via: carrierVia(node.ID, to), Dev: tunnelName(n.Name)}
+		return NextHop{Via: carrierVia(node.ID, to), Dev: TunnelName(n.Name)}
 	}
 	for _, lan := range node.LANs {
 		if a := lan.Addr.Addr(); a.BitLen() == to.BitLen() && v.NodeByID(v.Self).LANOf(a).IsValid() {
@@ -78,7 +78,7 @@ func (d *deriver) toCarrier(n *state.NetworkView, node *state.NodeView) (used, u
 	if len(node.Carries) == 0 || !d.l.Underlay.IsValid() || carrierNetwork(d.v, node) != n {
 		return false, false
 	}
-	dev, via := tunnelName(n.Name), carrierVia(node.ID, netip.IPv4Unspecified())
+	dev, via := TunnelName(n.Name), carrierVia(node.ID, netip.IPv4Unspecified())
 	route := func(a netip.Addr, metric uint32, leastMTU int) {
 		d.p.Routes = append(d.p.Routes, Route{Prefix: netip.PrefixFrom(a, a.BitLen()), Dev: dev, Metric: metric,
 			Network: n.Name, MTU: d.pathMTU(&Route{Network: n.Name, Node: node.ID, Name: node.Name, How: ViaTunnel}, leastMTU)})

@@ -34,7 +34,7 @@ func (d *deriver) twinRoute(n *state.NetworkView, node *state.NodeView, r Route,
 		out.How, out.Reason = ViaTunnel, "auto: no IPv6 underlay address"
 	}
 	if out.How == ViaTunnel {
-		out.Dev, out.Via, out.OnLink = tunnelName(n.Name), linkLocal(node.ID), false
+		out.Dev, out.Via, out.OnLink = TunnelName(n.Name), linkLocal(node.ID), false
 	}
 	return out, true
 }

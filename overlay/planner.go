@@ -115,7 +115,7 @@ func (pl *Planner) patchSegments(v *state.View, c *state.Changes) bool {
 		if pl.entries[m] == 0 {
 			delete(pl.entries, m)
 		}
-		_, tunnel := pl.plan.link(tunnelName(n.Name))
+		_, tunnel := pl.plan.link(TunnelName(n.Name))
 		_, bridge := pl.plan.link(n.BridgeName())
 		if !tunnel || !bridge || !pl.ends[n.Name][e.Owner].IsValid() {
 			return list

@@ -24,7 +24,7 @@ func (n Neighbor) floods() bool { return n.FDB && n.MAC == anyMAC }
 
 // segment plans where the frames of a segment go.
 func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr, src netip.Addr) {
-	dev := tunnelName(n.Name)
+	dev := TunnelName(n.Name)
 	if _, ok := d.p.link(dev); !ok {
 		return
 	}
@@ -71,7 +71,7 @@ func hasEntry(e *state.EndpointView, self state.NodeID) bool {
 }
 
 func segmentEntry(n *state.NetworkView, node *state.NodeView, e *state.EndpointView) Neighbor {
-	return Neighbor{Dev: tunnelName(n.Name), Addr: End(n, node), MAC: e.MAC, FDB: true, Bridged: true}
+	return Neighbor{Dev: TunnelName(n.Name), Addr: End(n, node), MAC: e.MAC, FDB: true, Bridged: true}
 }
 
 // hasMoved reports whether a machine's address lies outside the blocks of its node.

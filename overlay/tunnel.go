@@ -30,8 +30,8 @@ func tunnelOverhead(underlay netip.Addr) int {
 
 const tunnelPrefix = "nv-"
 
-// tunnelName returns the name of a network's tunnel device.
-func tunnelName(network string) string { return spec.DeviceName(tunnelPrefix, network) }
+// TunnelName returns the name of a network's tunnel device.
+func TunnelName(network string) string { return spec.DeviceName(tunnelPrefix, network) }
 
 // IsTunnel reports whether an interface has the name of a network's tunnel.
 func IsTunnel(dev string) bool { return strings.HasPrefix(dev, tunnelPrefix) }
@@ -45,7 +45,7 @@ func (d *deriver) tunnel(n *state.NetworkView, mtu int, gateway netip.Addr) {
 		return
 	}
 	v := link.VXLAN{VNI: n.TunnelID, Port: n.TunnelPort(), Local: d.source(n)}
-	l := link.Link{Name: tunnelName(n.Name), Network: n.Name, MAC: d.l.Self.VTEPMAC().String(), MTU: mtu, Up: true}
+	l := link.Link{Name: TunnelName(n.Name), Network: n.Name, MAC: d.l.Self.VTEPMAC().String(), MTU: mtu, Up: true}
 	if gateway.Is4() && gateway != d.l.Underlay {
 		l.Addrs = []netip.Prefix{netip.PrefixFrom(gateway, 32)}
 	}

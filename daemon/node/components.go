@@ -39,6 +39,7 @@ import (
 	"nodenet/overlay"
 	"nodenet/overlay/conntrack"
 	"nodenet/overlay/mesh"
+	"nodenet/overlay/shortcut"
 	"nodenet/overlay/wireguard"
 )
 
@@ -66,6 +67,7 @@ type components struct {
 	paths     *tunnel.Prober
 	probed    *input // the last one of setPaths
 	mesh      *mesh.Mesh
+	shortcut  *shortcut.Shortcut
 	wireGuard *wireguard.Device
 	placed    chan struct{} // the mesh has found other endpoints
 	taken     chan struct{} // there is something new on the host

@@ -61,6 +61,8 @@ func (n *Node) list() []part {
 			run: n.afterSaved(func(ctx context.Context) error { return n.gossip.Run(ctx) })},
 		{name: "cluster ports", status: ifAny(n.portsStatus)},
 		{name: "encryption", run: n.mesh.Run, once: true, set: n.setMesh, status: ifUsed(n.mesh.Status)},
+		{name: "shortcut", run: n.shortcut.Run, once: true, status: ofView(n.shortcut.Status),
+			set: func(in *input) { n.shortcut.Set(in.view) }},
 		{name: "endpoints", run: n.keepWireGuard},
 		{name: "endpoint", status: ifAny(n.host.public.status)},
 		{name: "address", status: ifAny(n.host.status)},

@@ -11,13 +11,16 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/api"
 	"nodenet/daemon/controller/device"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/systemd"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/overlay"
 	"nodenet/overlay/mesh"
+	"nodenet/overlay/shortcut"
 	"nodenet/overlay/wireguard"
 )
 
@@ -35,20 +38,43 @@ func (n *Node) openMesh() {
 		Dial: func(ctx context.Context, at netip.AddrPort, to state.NodeID) (net.Conn, error) {
 			return n.gossip.DialStream(ctx, at, to)
 		},
-		Linked: func(ctx context.Context, rev uint64) {
-			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-			defer cancel()
-			_ = n.overlay.Wait(ctx, rev) // a missing device is an error of the mesh too
-		},
-		Confined: func(ctx context.Context, rev uint64) bool {
-			ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-			defer cancel()
-			return n.lb.Wait(ctx, rev) == nil
-		},
+		Linked: n.awaitLinks, Confined: n.awaitRules,
 		Backoff: func() time.Duration { return n.gossip.Backoff() },
 		Recheck: func() { n.gossip.Recheck() },
 		Changed: func() { reconcile.Wake(n.placed) },
 	})
+	n.shortcut = shortcut.New(shortcut.Options{
+		Logger: n.Log.With("part", "shortcut"), Part: n.parts.of("shortcut"), ReceiveOnly: n.Config.Node.SlowPath,
+		Tunnel: overlay.TunnelName, PathMTUs: n.paths.MTUs,
+		Ready: func(ctx context.Context, rev uint64) bool {
+			n.awaitLinks(ctx, rev)
+			return n.awaitRules(ctx, rev)
+		},
+		Changed: func() { reconcile.Wake(n.placed) },
+	})
+}
+
+// awaitLinks waits for a moment until the overlay has applied a revision.
+func (n *Node) awaitLinks(ctx context.Context, rev uint64) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	_ = n.overlay.Wait(ctx, rev) // the callers find a missing device themselves
+}
+
+// awaitRules waits for a moment until the rules of a revision are in force, and reports whether they are.
+func (n *Node) awaitRules(ctx context.Context, rev uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	return n.lb.Wait(ctx, rev) == nil
+}
+
+// encryptedWay returns how encrypted packets get to a node; nil: it is no peer.
+func (n *Node) encryptedWay(id state.NodeID) *api.EncryptedWay {
+	w := n.mesh.Way(id)
+	if w != nil {
+		w.Shortcut = n.shortcut.Open(id)
+	}
+	return w
 }
 
 // setMesh gives the mesh the addresses at which this host listens for other nodes, and its devices.
@@ -76,6 +102,19 @@ func (n *Node) deviceSession(key [32]byte) device.Session {
 	return s
 }
 
+// wireGuardRecord returns what the node's record should be and what it is, nil for none. False: the first is not known.
+func (n *Node) wireGuardRecord(sn *state.Snapshot) (want, have *state.WireGuard, _ bool) {
+	have, _ = state.Lookup[state.WireGuard](sn, state.WireGuardID(n.Self))
+	found, known := n.mesh.Record()
+	if found == nil {
+		return nil, have, known
+	}
+	want = new(*found)
+	receives, decided := n.shortcut.Receives()
+	want.Shortcut = receives || !decided && have != nil && have.Shortcut
+	return want, have, known
+}
+
 // keepWireGuard keeps the node's record equal to what the mesh has found.
 func (n *Node) keepWireGuard(ctx context.Context) error {
 	id := state.WireGuardID(n.Self)
@@ -83,8 +122,7 @@ func (n *Node) keepWireGuard(ctx context.Context) error {
 		Only: func(r *state.Record) bool { return r.ID == id },
 		Do: func(ctx context.Context) error {
 			return n.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
-				want, known := n.mesh.Record()
-				have, _ := state.Lookup[state.WireGuard](sn, id)
+				want, have, known := n.wireGuardRecord(sn)
 				self, member := state.Lookup[state.Node](sn, state.SelfID(n.Self))
 				switch {
 				case !known || !member || self.Left || reflect.DeepEqual(want, have):
@@ -102,8 +140,7 @@ func (n *Node) awaitEndpoints(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, endpointsWait)
 	defer cancel()
 	for {
-		want, known := n.mesh.Record()
-		have, _ := state.Lookup[state.WireGuard](n.Store.Snapshot(), state.WireGuardID(n.Self))
+		want, have, known := n.wireGuardRecord(n.Store.Snapshot())
 		if known && reflect.DeepEqual(want, have) || !backoff.Sleep(ctx, 10*time.Millisecond) {
 			return
 		}

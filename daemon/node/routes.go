@@ -272,7 +272,7 @@ func (n *Node) snapshot(_ context.Context, q api.SnapshotRequest) (*api.Snapshot
 func (n *Node) listPeers(ctx context.Context) ([]api.Peer, error) {
 	list, err := n.members.List(ctx)
 	for i := range list {
-		list[i].Encrypted = n.mesh.Way(state.NodeID(list[i].ID))
+		list[i].Encrypted = n.encryptedWay(state.NodeID(list[i].ID))
 	}
 	return list, err
 }

@@ -39,6 +39,7 @@ func features() []Feature {
 	return []Feature{
 		NewRule(FeatureClosedByDefault, "narrower trust and automatic encryption"),
 		NewRule(FeatureAllowFrom, "the label `"+LabelAllowFrom+"` on each node"),
+		NewRule(FeatureShortcut, "encryption without VXLAN on each node"),
 	}
 }
 

@@ -38,6 +38,8 @@ type WireGuard struct {
 	// Names are endpoints as NAME:PORT. Public has their addresses as the node resolved them, but peers resolve them
 	// too: after a change of address, they cannot get the new record before they are connected.
 	Names []string `cbor:"9,keyasint,omitempty"`
+	// Shortcut says that the node accepts packets between blocks without VXLAN: see View.ShortcutBlocks.
+	Shortcut bool `cbor:"10,keyasint,omitempty"`
 }
 
 // Validate implements value.

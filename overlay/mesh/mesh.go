@@ -246,7 +246,7 @@ func (m *Mesh) large() bool { return m.in != nil && len(m.in.view.Nodes)-1 > sma
 
 // admit returns the clients that the device may have. A new one waits for its rules, which are missing after a boot.
 func (m *Mesh) admit(ctx context.Context, in *input, have *wireguard.State) []Client {
-	isNew := func(c Client) bool { return have.Peers[c.Key].Allowed != c.Allowed }
+	isNew := func(c Client) bool { return !slices.Contains(have.Peers[c.Key].Allowed, c.Allowed) }
 	if !slices.ContainsFunc(in.host.Clients, isNew) || m.o.Confined(ctx, in.view.Rev) {
 		return in.host.Clients
 	}

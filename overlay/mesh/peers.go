@@ -37,7 +37,8 @@ type peer struct {
 	living  bool
 	drained bool
 	drainAt spec.Time
-	proxy   netip.Addr // its endpoint's address while it is relayed
+	proxy   netip.Addr     // its endpoint's address while it is relayed
+	allowed []netip.Prefix // its sources: the tunnel address, and its blocks for package shortcut
 
 	device     wireguard.Peer // as last read
 	heard      time.Time      // when device.Received last grew
@@ -53,7 +54,19 @@ type peer struct {
 	activity
 }
 
-func (p *peer) allowed() netip.Prefix { return netip.PrefixFrom(p.rec.Addr, p.rec.Addr.BitLen()) }
+func tunnelPrefix(n *state.NodeView) netip.Prefix {
+	return netip.PrefixFrom(n.WireGuard.Addr, n.WireGuard.Addr.BitLen())
+}
+
+// missing returns the prefixes of a list that another one lacks.
+func missing(list, other []netip.Prefix) (out []netip.Prefix) {
+	for _, p := range list {
+		if !slices.Contains(other, p) {
+			out = append(out, p)
+		}
+	}
+	return out
+}
 
 // endpoint is where WireGuard should send a peer's packets.
 func (m *Mesh) endpoint(p *peer) netip.AddrPort {
@@ -90,7 +103,7 @@ func (m *Mesh) configure(in *input, have *wireguard.State) {
 		}
 		key := wireguard.Key(n.WireGuard.PublicKey)
 		switch other := holder[key]; {
-		case key == m.public || other != nil && have.Peers[key].Allowed.Addr() != n.WireGuard.Addr:
+		case key == m.public || other != nil && !slices.Contains(have.Peers[key].Allowed, tunnelPrefix(n)):
 			m.copied = append(m.copied, n.Name)
 		case other != nil:
 			m.copied, holder[key] = append(m.copied, other.Name), n
@@ -105,6 +118,10 @@ func (m *Mesh) configure(in *input, have *wireguard.State) {
 			p = m.newPeer(n, key, have)
 		}
 		m.update(p, n)
+		p.allowed = []netip.Prefix{tunnelPrefix(n)}
+		for _, b := range v.ShortcutBlocks(n) {
+			p.allowed = append(p.allowed, b.Prefix)
+		}
 		peers[n.ID], byProxy[p.proxy] = p, p
 	}
 	m.peers, m.byProxy = peers, byProxy
@@ -152,11 +169,16 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 	m.in = in
 	now, wanted := time.Now(), make(map[wireguard.Key]bool, len(m.peers))
 	var added []wireguard.Change
-	// add reports whether a peer is made anew.
+	// add reports whether a peer is made anew. One that only gets other sources keeps its session.
 	add := func(c wireguard.Change, reset bool) bool {
 		wanted[c.Key] = true
 		was, there := have.Peers[c.Key]
-		if there && was.Allowed == c.Allowed && !reset {
+		if there && !reset {
+			sources := wireguard.Change{Key: c.Key, Allow: missing(c.Allow, was.Allowed),
+				Revoke: missing(was.Allowed, c.Allow)}
+			if len(sources.Allow)+len(sources.Revoke) > 0 {
+				added = append(added, sources)
+			}
 			return false
 		}
 		if there {
@@ -167,7 +189,7 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 	}
 	for _, p := range m.peers {
 		reset := p.reset || m.stalled(p, have.Peers[p.key], now)
-		if !add(wireguard.Change{Key: p.key, Allowed: p.allowed(), Endpoint: m.endpoint(p)}, reset) {
+		if !add(wireguard.Change{Key: p.key, Allow: p.allowed, Endpoint: m.endpoint(p)}, reset) {
 			m.observe(p, have.Peers[p.key], now)
 			continue
 		}
@@ -177,7 +199,7 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 	m.clients = map[wireguard.Key]wireguard.Peer{}
 	for _, c := range clients {
 		if !wanted[c.Key] && c.Key != m.public && !c.Allowed.Overlaps(in.view.Encryption.Range) {
-			add(wireguard.Change{Key: c.Key, Allowed: c.Allowed}, false)
+			add(wireguard.Change{Key: c.Key, Allow: []netip.Prefix{c.Allowed}}, false)
 			m.clients[c.Key] = have.Peers[c.Key]
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -224,7 +225,7 @@ func (n *testNode) kick(tunnel netip.Addr) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	for key, p := range n.device.Peers {
-		if p.Allowed.Addr() == tunnel && p.Sent == 0 { // WireGuard itself would try again after five seconds
+		if slices.Contains(p.Allowed, netip.PrefixFrom(tunnel, 32)) && p.Sent == 0 { // WireGuard itself would try again after five seconds
 			if p.Sent = 148; !n.loseHandshake {
 				p.Handshake = time.Now()
 			}
@@ -256,9 +257,7 @@ func (n *testNode) Change(_ context.Context, changes []wireguard.Change) error {
 		if c.Endpoint.IsValid() {
 			p.Endpoint = c.Endpoint
 		}
-		if c.Allowed.IsValid() {
-			p.Allowed = c.Allowed
-		}
+		p.Allowed = slices.Concat(missing(p.Allowed, c.Revoke), c.Allow)
 		if n.device.Peers[c.Key] = p; c.Remove {
 			delete(n.device.Peers, c.Key)
 			n.removed[c.Key]++

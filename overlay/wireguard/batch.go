@@ -8,12 +8,17 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/tun"
 )
 
 // queueLength is how many packets may wait for the process. The kernel's 500 are meant for large segments: one TCP
 // connection inside VXLAN overruns them with each burst.
 const queueLength = 4096
+
+// mostSegments is the number of buffers that Read keeps free for a large segment. The kernel splits one with more
+// parts itself, which happens below an MSS of 1024. The library would drop the rest.
+const mostSegments = conn.IdealBatchSize / 2
 
 // batching reads all packets that wait in a TUN device at once. The library gets its batches by splitting large TCP
 // segments, but the kernel splits those inside VXLAN itself. Each packet would be encrypted and sent alone.
@@ -43,8 +48,9 @@ func openTUN(name string, mtu int) (_ tun.Device, err error) {
 		return nil, err
 	}
 	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
+	link := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: name}}
 	if err := errors.Join(unix.IoctlIfreq(fd, unix.TUNSETIFF, request), unix.SetNonblock(fd, true),
-		netlink.LinkSetTxQLen(&netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: name}}, queueLength)); err != nil {
+		netlink.LinkSetTxQLen(link, queueLength), netlink.LinkSetGSOMaxSegs(link, mostSegments)); err != nil {
 		return nil, err
 	}
 	second, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
@@ -61,7 +67,7 @@ func openTUN(name string, mtu int) (_ tun.Device, err error) {
 	return b, nil
 }
 
-// Read implements tun.Device. Half of the buffers stay free for a large segment of the host's own.
+// Read implements tun.Device. Half of the buffers stay free for a large segment.
 func (b *batching) Read(bufs [][]byte, sizes []int, offset int) (n int, err error) {
 	failed := b.wait.Read(func(uintptr) (done bool) {
 		for err == nil && n < len(bufs)/2 {

@@ -44,7 +44,7 @@ type State struct {
 // Peer is a peer of the device.
 type Peer struct {
 	Endpoint       netip.AddrPort // as set, or from where the last packet came
-	Allowed        netip.Prefix   // invalid: it has none, or several
+	Allowed        []netip.Prefix // its sources, in no order
 	Handshake      time.Time      // zero: there was none
 	Sent, Received int64          // bytes
 }
@@ -55,7 +55,8 @@ type Change struct {
 	Key      Key
 	Remove   bool
 	Endpoint netip.AddrPort
-	Allowed  netip.Prefix
+	// Allow adds to the peer's sources, and Revoke takes from them.
+	Allow, Revoke []netip.Prefix
 }
 
 // Device is the node's device. It is not safe for concurrent use.
@@ -143,8 +144,10 @@ func peerOf(p *wgtypes.Peer) Peer {
 	if p.Endpoint != nil {
 		out.Endpoint = netip.AddrPortFrom(rtnl.AddrOf(p.Endpoint.IP), uint16(p.Endpoint.Port))
 	}
-	if len(p.AllowedIPs) == 1 {
-		out.Allowed, _ = rtnl.PrefixOf(&p.AllowedIPs[0])
+	for i := range p.AllowedIPs {
+		if allowed, ok := rtnl.PrefixOf(&p.AllowedIPs[i]); ok {
+			out.Allowed = append(out.Allowed, allowed)
+		}
 	}
 	return out
 }
@@ -159,14 +162,15 @@ func (d *Device) Listen(ctx context.Context, private Key, port uint16) error {
 
 // Change changes peers, in the order of the list. Read comes first.
 func (d *Device) Change(ctx context.Context, changes []Change) error {
-	var c wgtypes.Config
+	revoking, err := revocations(changes)
+	if err != nil {
+		return err
+	}
+	c := wgtypes.Config{Peers: revoking}
 	for _, x := range changes {
-		p := wgtypes.PeerConfig{PublicKey: x.Key, Remove: x.Remove}
+		p := wgtypes.PeerConfig{PublicKey: x.Key, Remove: x.Remove, AllowedIPs: ipNets(x.Allow)}
 		if x.Endpoint.IsValid() {
 			p.Endpoint = net.UDPAddrFromAddrPort(x.Endpoint)
-		}
-		if x.Allowed.IsValid() {
-			p.AllowedIPs = []net.IPNet{*rtnl.IPNet(x.Allowed)}
 		}
 		c.Peers = append(c.Peers, p)
 	}
@@ -174,6 +178,31 @@ func (d *Device) Change(ctx context.Context, changes []Change) error {
 		return fmt.Errorf("change WireGuard's peers: %w", err)
 	}
 	return nil
+}
+
+// revocations returns the steps that revoke sources. WireGuard has no request for that, but a source belongs to the
+// peer that got it last. So a temporary peer takes them, and is removed.
+func revocations(changes []Change) ([]wgtypes.PeerConfig, error) {
+	var revoked []netip.Prefix
+	for _, x := range changes {
+		revoked = append(revoked, x.Revoke...)
+	}
+	if len(revoked) == 0 {
+		return nil, nil
+	}
+	private, err := wgtypes.GeneratePrivateKey()
+	if err != nil {
+		return nil, fmt.Errorf("generate a temporary key: %w", err)
+	}
+	key := private.PublicKey()
+	return []wgtypes.PeerConfig{{PublicKey: key, AllowedIPs: ipNets(revoked)}, {PublicKey: key, Remove: true}}, nil
+}
+
+func ipNets(prefixes []netip.Prefix) (nets []net.IPNet) {
+	for _, p := range prefixes {
+		nets = append(nets, *rtnl.IPNet(p))
+	}
+	return nets
 }
 
 func (d *Device) configure(ctx context.Context, c wgtypes.Config) error {

@@ -285,6 +285,9 @@ func (x *Explainer) encryption(v *state.View, id state.NodeID, network string) [
 			c.Detail += " to " + way.Endpoint.String()
 		}
 		c.Detail += ", tunnel address " + way.Tunnel.String()
+		if way.Shortcut {
+			c.Detail += "; busy traffic between blocks skips VXLAN"
+		}
 	}
 	return []api.Check{c}
 }
