@@ -9,6 +9,8 @@ import (
 
 	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
+
+	"nodenet/internal/paths"
 )
 
 // For each program that comes or goes, the kernel holds up all changes of links for a grace period of RCU, some
@@ -114,10 +116,11 @@ func (t *traffic) busiest(d Devices, now time.Time) (map[int]string, error) {
 		return nil, fmt.Errorf("read the counters of links: %w", err)
 	}
 	packets := make(map[string]uint64, len(lines))
+	encrypted := lines[paths.WireGuardDevice] // no tunnel counts the packets that overlay/shortcut redirects
 	for name, line := range lines {
 		packets[name] = line.RxPackets + line.TxPackets
 		if slices.Contains(d.Tunnels, name) {
-			packets[name] += t.bypassed
+			packets[name] += t.bypassed + encrypted.RxPackets + encrypted.TxPackets
 		}
 	}
 	t.rising = t.devices.of == nil

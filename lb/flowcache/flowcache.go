@@ -308,7 +308,11 @@ func (c *Cache) attach(d Devices, index int) error {
 	}
 	hooks := map[string]ebpf.AttachType{forwardProgram: ebpf.AttachTCXIngress, learnProgram: ebpf.AttachTCXEgress}
 	for name, hook := range hooks {
-		l, err := link.AttachTCX(link.TCXOptions{Interface: index, Program: k.objects.Programs[name], Attach: hook})
+		o := link.TCXOptions{Interface: index, Program: k.objects.Programs[name], Attach: hook}
+		if name == learnProgram { // overlay/shortcut redirects the packets that leave by a tunnel
+			o.Anchor = link.Head()
+		}
+		l, err := link.AttachTCX(o)
 		if err != nil {
 			return err
 		}
