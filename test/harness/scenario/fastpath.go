@@ -32,7 +32,7 @@ type Shortcut string
 // The shortcuts.
 const (
 	PastRules  Shortcut = "bridge" // by the flow cache
-	PastTunnel Shortcut = "inet"   // by fast_tunnel
+	PastTunnel Shortcut = "inet"   // by fast_tunnel, or by the shortcut of an encrypted cluster
 )
 
 // CountSlowPath prepares some nodes for Takes, also after a flush of their rules.
