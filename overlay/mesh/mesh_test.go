@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -96,6 +97,36 @@ func TestClientWaitsForItsRules(t *testing.T) {
 				t.Errorf("%s: it is a peer: %t, want %t", step.name, there, step.peer)
 			}
 		}
+	})
+}
+
+// Other sources cost a peer neither its session nor a packet (cilium/cilium#34612).
+func TestBlocksChangeOnlySources(t *testing.T) {
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		block := state.Block{Network: "pods", Prefix: netip.MustParsePrefix("10.244.7.0/24")}
+		for _, owner := range []*testNode{b, c, nil} {
+			w.change(func() {
+				for _, n := range w.nodes {
+					n.blocks = nil
+				}
+				if owner != nil {
+					owner.blocks = []state.Block{block}
+				}
+			})
+			time.Sleep(3 * time.Second)
+			for _, n := range []*testNode{b, c} {
+				p, _ := a.peer(n.public())
+				if slices.Contains(p.Allowed, block.Prefix) != (n == owner) || len(p.Allowed) == 0 {
+					t.Errorf("node%d has the sources %v; it owns the block: %t", n.index, p.Allowed, n == owner)
+				}
+			}
+		}
+		w.change(func() {
+			if len(a.removed) > 0 {
+				t.Errorf("%d peers were made anew", len(a.removed))
+			}
+		})
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/overlay/wireguard"
+	"nodenet/spec"
 )
 
 // world is a cluster without routers, in which datagrams and connections can be cut. It runs in a synctest bubble.
@@ -51,6 +52,7 @@ type testNode struct {
 	closed     bool // nobody can connect to it
 	drained    bool
 	clients    []Client
+	blocks     []state.Block
 	unconfined bool // the rules for clients are missing
 
 	loseHandshake bool
@@ -90,6 +92,10 @@ func (n *testNode) start() {
 		open: func(receiver) (wire, error) { return n, nil },
 		Changed: func() {
 			record, _ := m.Record()
+			if record != nil {
+				record = new(*record)
+				record.Shortcut = true
+			}
 			n.w.change(func() { n.record = record })
 		}})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -114,11 +120,14 @@ func (w *world) change(do func()) {
 	w.rev++
 	for _, self := range w.nodes {
 		v := state.View{Rev: w.rev, Self: self.id,
-			Encryption: state.Encryption{Wanted: true, Phase: state.PhaseOn, Range: state.DefaultTunnelRange}}
+			Encryption: state.Encryption{Wanted: true, Phase: state.PhaseOn, Range: state.DefaultTunnelRange},
+			Networks: []state.NetworkView{{Phase: state.PhaseOn,
+				Network: spec.Network{Name: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/16")}}}}
 		for _, n := range w.nodes {
 			if !n.evicted || n == self {
 				v.Nodes = append(v.Nodes, state.NodeView{ID: n.id, Self: n == self, State: state.Alive, WireGuard: n.record,
-					Node: state.Node{Name: fmt.Sprint("node", n.index), PublicKey: n.key.Public().(ed25519.PublicKey)}})
+					Blocks: n.blocks, Node: state.Node{Name: fmt.Sprint("node", n.index), Features: state.Features(),
+						PublicKey: n.key.Public().(ed25519.PublicKey)}})
 				if n.drained {
 					v.Nodes[len(v.Nodes)-1].Drain = &state.Drain{}
 				}

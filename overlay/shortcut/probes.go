@@ -3,6 +3,7 @@ package shortcut
 import (
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -79,11 +80,14 @@ func (s *Shortcut) probe(now time.Time) (map[state.NodeID]outcome, []state.NodeI
 
 // serves reports whether packets to a block can do without the tunnel's interface.
 func (s *Shortcut) serves(far *block, shaped []int) bool {
-	// No route has an MTU below IPv6's least. On a narrower path, only VXLAN's packets are fragmented to fit.
-	if mtu := s.o.PathMTUs()[far.node]; far.prefix.Addr().Is6() && mtu != 0 && mtu < minMTU6 {
-		return false
-	}
-	return s.kernel.senders[int(far.Tunnel)] != nil && !slices.Contains(shaped, int(far.Tunnel))
+	tunnel := int(far.Tunnel)
+	return s.kernel.senders[tunnel] != nil && !slices.Contains(shaped, tunnel) && fits(far.prefix, s.o.PathMTUs()[far.node])
+}
+
+// fits reports whether the route to a block keeps its packets within a path MTU; 0: the device's. No route has an MTU
+// below IPv6's least. On a narrower path, only VXLAN's packets are fragmented to fit.
+func fits(block netip.Prefix, pathMTU int) bool {
+	return block.Addr().Is4() || pathMTU == 0 || pathMTU >= minMTU6
 }
 
 // shapedLinks returns the indexes of the links that have a qdisc. A redirect would skip it, and its filters.

@@ -2,8 +2,14 @@ package net
 
 import (
 	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"nodenet/internal/lab"
 	"nodenet/test/harness/needs"
@@ -12,7 +18,7 @@ import (
 )
 
 // wireGuardByHand connects two machines of the LAN by the devices wg1 and wg2. The workloads r1 and r2 are routed
-// straight into them, as a person would do it. The workloads e1 and e2 have a VXLAN inside, as nodenet does.
+// straight into them, as a person would do it. The workloads e1 and e2 have a VXLAN inside.
 const wireGuardByHand = `
 umask 077; wg genkey >key1; wg genkey >key2
 for n in 1 2; do
@@ -38,43 +44,113 @@ for n in 1 2; do
   ip -n hand$n route add 10.99.$m.0/24 via 10.99.0.$m
 done`
 
-// TestWireGuard: packets between workloads of two encrypted nodes, beside the same kind of WireGuard set up by hand.
+// encryptedPath is a path with the processes that work for it, besides this one.
+type encryptedPath struct {
+	path
+	processes []int
+}
+
+// cpu returns the microseconds of CPU for each round trip. The virtual machine's clock counts the instructions of its
+// one processor, also those of the kernel's WireGuard threads.
+func (p *encryptedPath) cpu(l load) (float64, error) {
+	if *debian {
+		return p.measure(l)
+	}
+	pids := append([]int{os.Getpid()}, p.processes...)
+	before, err := paired.CPU(pids...)
+	if err == nil {
+		_, err = p.measure(l)
+	}
+	if err != nil {
+		return 0, err
+	}
+	after, err := paired.CPU(pids...)
+	return (after - before).Seconds() * 1e6 / float64(l.connections*l.trips), err
+}
+
+// TestWireGuard measures the CPU time of a round trip and a megabyte through a VIP of an encrypted cluster, beside
+// the same kind of WireGuard set up by hand, on hosts without any rule.
 func TestWireGuard(t *testing.T) {
 	if !*figures {
 		needs.Target(t, "bench-net")
 	}
 	needs.Program(t, "wg")
-	s := scenario.Up(t, lab.Options{Nodes: 2, Encrypt: true})
+	var paths []encryptedPath
+	all := scenario.New(t)
+	for i, build := range paired.Builds() {
+		s := all.Part(t)
+		s.Up(lab.Options{Nodes: 2, Encrypt: true, Binary: build.Program("nodectl")})
+		if i == 0 {
+			paths = encryptedByHand(s)
+		}
+		p := encryptedPath{path: inCluster(s, byVIP, i)}
+		p.name = build.Name
+		for n := 1; n <= 2; n++ {
+			p.processes = append(p.processes, processesIn(s, filepath.Base(s.Lab.Node(n).Netns))...)
+		}
+		paths = append(paths, p)
+	}
 	kind := "the kernel's WireGuard"
+	if len(paths[0].processes) > 0 {
+		kind = "WireGuard in user space"
+	} else if !*debian {
+		t.Log("| the kernel's WireGuard works in threads of its own, so only the virtual machine measures it |")
+		return
+	}
+
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * len(paths))) // none is taken from a thread in a system call
+	var plain []path
+	for _, p := range paths {
+		p.serve(t)
+		plain = append(plain, p.path)
+	}
+	warmUp(t, plain)
+	for _, m := range []struct {
+		name string
+		load load
+	}{
+		{"round trip", load{connections: 1, trips: 300}},
+		{"megabyte", load{connections: 1, trips: 15, megabytes: true}},
+	} {
+		micros, err := paired.Run(len(paths), time.Minute, func(i int) (float64, error) { return paths[i].cpu(m.load) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, p := range paths {
+			t.Logf("| %s, %s, %s | %.1f µs | %s |", kind, m.name, p.name, paired.Median(micros[i]),
+				paired.Of(micros[i], micros[0]))
+		}
+	}
+}
+
+// encryptedByHand builds wireGuardByHand, and returns its routed path and the one with VXLAN.
+func encryptedByHand(s *scenario.Scenario) []encryptedPath {
+	var processes []int
 	for n := 1; n <= 2; n++ {
-		hand, dev := s.Host(fmt.Sprint("hand", n), fmt.Sprint("192.168.1.20", n)), fmt.Sprint("wg", n)
+		hand := s.Host(fmt.Sprint("hand", n), fmt.Sprint("192.168.1.20", n))
+		dev := fmt.Sprint("wg", n)
 		s.Netns(fmt.Sprint("r", n))
 		s.Netns(fmt.Sprint("e", n))
 		if _, err := hand.Exec("ip link add " + dev + " type wireguard"); err != nil {
-			needs.Program(t, "wireguard-go")
-			kind, _, _ = strings.Cut(s.Run(scenario.Machine, "wireguard-go --version"), "\n")
+			needs.Program(s.T(), "wireguard-go")
 			hand.Start("wireguard-go -f " + dev)
 			s.Until(scenario.Machine, "ip netns exec "+hand.Name+" wg show "+dev)
+			processes = append(processes, processesIn(s, hand.Name)...)
 		}
 	}
 	s.Shell(scenario.Machine, wireGuardByHand)
-	turns := 31
-	defer func(v, n int) { volume, trips = v, n }(volume, trips)
-	volume, trips = 8<<20, 40
-	if *debian {
-		turns, volume, trips = 11, 1<<20, 20 // nothing else is in these figures
+	byHand := func(name, workloads, addr string) encryptedPath {
+		return encryptedPath{processes: processes, path: path{name: name, client: "/run/netns/" + workloads + "1",
+			server: "/run/netns/" + workloads + "2", addr: netip.MustParseAddr(addr)}}
 	}
-	routed := dial(t, "routes by hand", "r1", "r2", "10.98.2.2", turns)
-	vxlan := dial(t, "VXLAN by hand", "e1", "e2", "10.99.2.2", turns)
-	var builds []contender
-	for i, build := range paired.Builds() {
-		if i > 0 {
-			s = s.Part(t)
-			s.Up(lab.Options{Nodes: 2, Encrypt: true, Binary: build.Program("nodectl")})
+	return []encryptedPath{byHand("routes by hand", "r", "10.98.2.2"), byHand("VXLAN by hand", "e", "10.99.2.2")}
+}
+
+func processesIn(s *scenario.Scenario, namespace string) (pids []int) {
+	for field := range strings.FieldsSeq(s.Run(scenario.Machine, "ip netns pids "+namespace)) {
+		if pid, err := strconv.Atoi(field); err == nil {
+			pids = append(pids, pid)
 		}
-		a, b := s.Workload(1, fmt.Sprint("a", i), ""), s.Workload(2, fmt.Sprint("b", i), "")
-		builds = append(builds, dial(t, build.Name, a.Name, b.Name, b.Addr, turns))
 	}
-	compare(t, kind, append([]contender{routed, vxlan}, builds...)...)
-	compare(t, kind, append([]contender{vxlan}, builds...)...)
+	return pids
 }

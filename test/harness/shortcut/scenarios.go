@@ -112,12 +112,13 @@ func (l *Lab) FallsBack() {
 	c := l.chat()
 	defer c.Reset()
 	l.skips(c, true)
-	l.Shell("node1", `nft 'table netdev cut { chain out { type filter hook egress device nw-cluster priority 0;
-		ip daddr 10.244.0.0/16 drop; }; }'`)
+	// Classic BPF: drop if the source begins with 10.
+	const filter = "'4,48 0 0 12,21 0 1 10,6 0 0 2,6 0 0 4294967295'"
+	l.Shell("node2", "tc filter add dev nw-cluster ingress pref 1 protocol ip bpf da bytecode "+filter)
 	l.skips(c, false)
 	l.Until("node1", "nodectl status", `^shortcut +warn .*node2 answers no probes without VXLAN`)
 	l.Reject(l.Run("node1", "nodectl explain server"), "skips VXLAN")
-	l.Run("node1", "nft delete table netdev cut")
+	l.Run("node2", "tc filter del dev nw-cluster ingress pref 1")
 	l.skips(c, true)
 	l.Until("node1", "nodectl status", `^shortcut +ok `)
 
@@ -133,7 +134,7 @@ func (l *Lab) FailsClosed() {
 	defer c.Reset()
 	closed := l.Workload(2, "closed", "--label tier=closed")
 	closed.Serve(80)
-	l.Until("client", "curl -sS -m 5 http://"+closed.Addr, "^closed saw")
+	l.Until(scenario.Machine, "ip netns exec client curl -sS -m 5 http://"+closed.Addr, "^closed saw")
 	l.File("closed", "policy closed.default {\n select tier=closed\n deny ingress\n}\n")
 	l.Run("node2", "nodectl apply -f closed")
 	l.skips(c, true)
@@ -142,15 +143,15 @@ func (l *Lab) FailsClosed() {
 	other := l.Workload(1, "other", "--network back")
 	l.Workload(2, "other2", "--network back")
 	l.Until("node2", l.wg("allowed-ips"), `10\.245\.`)
-	l.Shell("server", `nft 'table ip seen { set from { type ipv4_addr; flags dynamic; };
-		chain in { type filter hook prerouting priority 0; icmp type echo-request add @from { ip saddr }; }; }'`)
+	l.server.Run(`nft 'table ip seen { set sources { type ipv4_addr; flags dynamic; };
+		chain c { type filter hook prerouting priority 0; icmp type echo-request add @sources { ip saddr }; }; }'`)
 	const own, unassigned, peers = "10.244.1.200", "10.244.9.9", "10.244.2.200"
 	l.pingPastTunnel(unassigned, peers, other.Addr, own)
-	l.Until("server", "nft list set ip seen from", `elements = \{ 10\.244\.1\.200 \}`)
+	l.Until(scenario.Machine, "ip netns exec server nft list set ip seen sources", `elements = \{ 10\.244\.1\.200 \}`)
 
 	thaw := l.freeze(2)
 	l.Run("node2", "tc qdisc del dev nw-cluster clsact")
-	l.Run("server", "nft flush set ip seen from")
+	l.server.Run("nft flush set ip seen sources")
 	before := l.refused()
 	l.pingPastTunnel(own)
 	l.skips(c, false)
@@ -160,7 +161,7 @@ func (l *Lab) FailsClosed() {
 		}
 		return nil
 	})
-	l.Reject(l.Run("server", "nft list set ip seen from"), "elements")
+	l.Reject(l.server.Run("nft list set ip seen sources"), "elements")
 	thaw()
 	l.skips(c, true)
 }
@@ -169,12 +170,8 @@ func (l *Lab) FailsClosed() {
 func (l *Lab) pingPastTunnel(sources ...string) {
 	l.Shell("node1", `for source in `+strings.Join(sources, " ")+`; do
 		ip address add $source/32 dev lo
-		ip route add `+serverAddr+` dev nw-cluster src $source table 9
-		ip rule add pref 9 from $source iif lo table 9
-		ping -c 1 -W 0.2 -I $source `+serverAddr+` || true
-		ip rule del pref 9
+		ping -c 1 -W 0.2 -I nw-cluster -I $source `+serverAddr+` || true
 		ip address del $source/32 dev lo
-		ip route flush table 9
 	done`)
 }
 
