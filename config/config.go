@@ -81,7 +81,7 @@ type Node struct {
 	IngressDrain spec.Duration `json:"ingressDrain,omitempty"`
 	// ARPRate is how many ARP and neighbour discovery packets each interface may send in a second; 0: the default.
 	ARPRate int `json:"arpRate,omitempty"`
-	// SlowPath turns off the flowtable and the flow cache.
+	// SlowPath turns off the flowtable, the flow cache, and sending without VXLAN inside WireGuard.
 	SlowPath bool `json:"slowPath,omitempty"`
 	// FastTunnel lets the flow cache run on the underlay interface, and add and strip the header of VXLAN.
 	FastTunnel bool   `json:"fastTunnel,omitempty"`

@@ -82,7 +82,7 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
 	spec.One("arp_rate", "PACKETS", "ARP and neighbour discovery packets a second for floating IPs, on each interface (default: 9)",
 		func(n *Node) *int { return &n.ARPRate }, word.IntIn(9, 10000)),
-	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",
+	spec.Flag("slow_path", "every packet passes the bridge, all rules and VXLAN, those of established connections too",
 		func(n *Node) *bool { return &n.SlowPath }),
 	spec.Flag("fast_tunnel", "eBPF programs on the underlay interface cache its connections, and skip the VXLAN interface",
 		func(n *Node) *bool { return &n.FastTunnel }),

@@ -47,7 +47,7 @@ func TestGate(t *testing.T) {
 		"VXLAN in, encrypted":           {wg, "240.0.0.2", "240.0.0.1:4789/udp", "", 7, never},
 		"VXLAN in, unencrypted":         {"eth0", "192.0.2.12", host + ":4789/udp", "", 7, state.PhaseOn},
 		"VXLAN in, over IPv6":           {"eth0", "2001:db8::12", "[2001:db8::11]:4789/udp", "", 7, state.PhaseOn},
-		"VXLAN in, from a laptop":       {wg, "10.250.0.2", "240.0.0.1:4789/udp", "", 7, state.PhaseOn},
+		"VXLAN in, from no node":        {wg, "10.250.0.2", "240.0.0.1:4789/udp", "", 7, state.PhaseTrial},
 		"VXLAN in, forged":              {"eth0", "240.0.0.2", "240.0.0.1:4789/udp", "", 7, state.PhaseTrial},
 		"VXLAN in, unencrypted network": {"eth0", "192.0.2.12", host + ":4789/udp", "", 8, never},
 		"VXLAN in, another port":        {"eth0", "192.0.2.12", host + ":8472/udp", "", 7, never},

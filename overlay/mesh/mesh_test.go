@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -168,7 +169,7 @@ func TestCopiedKeyHarmsNobody(t *testing.T) {
 			w.change(func() { w.others = append(w.others, thief) })
 		}
 		w.wantWay(10*time.Second, 0, 1, api.WayDirect)
-		if now, _ := a.peer(b.public()); now != before {
+		if now, _ := a.peer(b.public()); !reflect.DeepEqual(now, before) {
 			t.Errorf("the peer has changed from %+v to %+v", before, now)
 		}
 		if s, _ := a.mesh.Status(); s.Line().OK || !strings.Contains(s.Line().Error, "other0") || !strings.Contains(s.Line().Error, "other1") {
