@@ -46,6 +46,10 @@ func (n *Node) openMesh() {
 	n.shortcut = shortcut.New(shortcut.Options{
 		Logger: n.Log.With("part", "shortcut"), Part: n.parts.of("shortcut"), ReceiveOnly: n.Config.Node.SlowPath,
 		Tunnel: overlay.TunnelName, PathMTUs: n.paths.MTUs,
+		Broken: func(id state.NodeID) bool {
+			path := n.paths.Path(id)
+			return path != nil && path.Problem != ""
+		},
 		Ready: func(ctx context.Context, rev uint64) bool {
 			n.awaitLinks(ctx, rev)
 			return n.awaitRules(ctx, rev)

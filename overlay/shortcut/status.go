@@ -14,7 +14,7 @@ import (
 
 var (
 	shortcutOff  = health.Warning("shortcut-off")
-	shortcutLost = health.Warning("shortcut-lost", "path-broken")
+	shortcutLost = health.Warning("shortcut-lost")
 )
 
 // Receives reports whether this node accepts packets without VXLAN. Until that is known, an earlier daemon's program
@@ -43,26 +43,29 @@ func (s *Shortcut) Used(node state.NodeID, d time.Duration) bool {
 // Status names the nodes to which packets skip VXLAN, and what prevents that.
 func (s *Shortcut) Status(v *state.View) (r health.Report) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	receives := s.receives
+	err := s.err
+	outcomes := s.outcomes // it is replaced, never changed
+	s.mu.Unlock()
 	switch {
-	case errors.Is(s.err, errUnsupported):
+	case errors.Is(err, errUnsupported):
 		r.Summary = "off: " + errUnsupported.Error()
-	case s.err != nil:
-		r.Add(shortcutOff, "", "encrypted packets stay in VXLAN, which costs more CPU: "+s.err.Error(),
+	case err != nil:
+		r.Add(shortcutOff, "", "encrypted packets stay in VXLAN, which costs more CPU: "+err.Error(),
 			"see `tc filter show dev "+link.WireGuardName+" ingress` and the free memory; the daemon retries")
-	case s.receives && s.o.ReceiveOnly:
+	case receives && s.o.ReceiveOnly:
 		r.Summary = "only receives: the Nodefile has slow_path"
 	}
 	var open []string
-	for _, id := range slices.Sorted(maps.Keys(s.outcomes)) {
+	for _, id := range slices.Sorted(maps.Keys(outcomes)) {
 		n := v.NodeByID(id)
 		if n == nil || n.State != state.Alive {
 			continue
 		}
-		if s.outcomes[id].open {
+		if outcomes[id].open {
 			open = append(open, n.Name)
 		}
-		if s.outcomes[id].lost {
+		if outcomes[id].lost && !s.o.Broken(id) {
 			r.Add(shortcutLost, n.Name, n.Name+" answers no probes without VXLAN, so packets to it stay in VXLAN",
 				"see `nodectl status` there, and `tc filter show dev "+link.WireGuardName+" ingress` on both nodes")
 		}
