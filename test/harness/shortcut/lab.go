@@ -122,7 +122,7 @@ func (l *Lab) lossless() (end func()) {
 		var err error
 		for err == nil && !ended.Load() {
 			err = roundTrip(near, far)
-			time.Sleep(time.Millisecond)
+			time.Sleep(30 * time.Millisecond) // a faster pace starves the emulated daemons
 		}
 		result <- errors.Join(err, near.Close(), far.Close())
 	}()
