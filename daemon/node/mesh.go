@@ -29,6 +29,9 @@ const wireGuardUnit = "nodenet-wireguard.service"
 // endpointsWait bounds awaitEndpoints: a node whose WireGuard fails can still add devices for other nodes.
 const endpointsWait = 5 * time.Second
 
+// rulesWait bounds a pass's wait for the rules. The next pass asks again.
+const rulesWait = 200 * time.Millisecond
+
 func (n *Node) openMesh() {
 	n.placed = make(chan struct{}, 1)
 	n.wireGuard = &wireguard.Device{Start: startWireGuard}
@@ -38,7 +41,12 @@ func (n *Node) openMesh() {
 		Dial: func(ctx context.Context, at netip.AddrPort, to state.NodeID) (net.Conn, error) {
 			return n.gossip.DialStream(ctx, at, to)
 		},
-		Linked: n.awaitLinks, Confined: n.awaitRules,
+		Linked: n.awaitLinks,
+		Confined: func(ctx context.Context, rev uint64) bool {
+			ctx, cancel := context.WithTimeout(ctx, rulesWait)
+			defer cancel()
+			return n.lb.Wait(ctx, rev) == nil
+		},
 		Backoff: func() time.Duration { return n.gossip.Backoff() },
 		Recheck: func() { n.gossip.Recheck() },
 		Changed: func() { reconcile.Wake(n.placed) },
@@ -52,7 +60,9 @@ func (n *Node) openMesh() {
 		},
 		Ready: func(ctx context.Context, rev uint64) bool {
 			n.awaitLinks(ctx, rev)
-			return n.awaitRules(ctx, rev)
+			ctx, cancel := context.WithTimeout(ctx, rulesWait)
+			defer cancel()
+			return n.lb.WaitFilters(ctx, rev) == nil
 		},
 		Changed: func() { reconcile.Wake(n.placed) },
 	})
@@ -63,13 +73,6 @@ func (n *Node) awaitLinks(ctx context.Context, rev uint64) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	_ = n.overlay.Wait(ctx, rev) // the callers find a missing device themselves
-}
-
-// awaitRules waits for a moment until the rules of a revision are in force, and reports whether they are.
-func (n *Node) awaitRules(ctx context.Context, rev uint64) bool {
-	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-	defer cancel()
-	return n.lb.Wait(ctx, rev) == nil
 }
 
 // encryptedWay returns how encrypted packets get to a node; nil: it is no peer.

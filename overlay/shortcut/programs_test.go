@@ -115,20 +115,3 @@ func TestSendProgram(t *testing.T) {
 	leaveUnanswered(2)
 	check("after a lost probe", false)
 }
-
-func TestNarrowPathKeepsIPv6InVXLAN(t *testing.T) {
-	for _, tt := range []struct {
-		block string
-		mtu   int
-		fits  bool
-	}{
-		{block: "10.1.2.0/24", mtu: 1200, fits: true},
-		{block: "fd00:1::200/120", fits: true},
-		{block: "fd00:1::200/120", mtu: 1280, fits: true},
-		{block: "fd00:1::200/120", mtu: 1279},
-	} {
-		if got := fits(netip.MustParsePrefix(tt.block), tt.mtu); got != tt.fits {
-			t.Errorf("%s at a path MTU of %d: %t, want %t", tt.block, tt.mtu, got, tt.fits)
-		}
-	}
-}

@@ -39,6 +39,31 @@ func (l *Lab) Traffic() {
 	l.Until("node2", "nodectl status", `^node1 .*direct`)
 }
 
+// OtherSources sends from addresses that no workload of the sender's blocks has, while these skip VXLAN. WireGuard
+// must not drop them (cilium/cilium#44915), and they must not take the underlay (cilium/cilium#33690).
+func (l *Lab) OtherSources() {
+	l.Shell("node2", `nft 'add counter inet nodenet-test plain
+		add chain inet nodenet-test underlay { type filter hook prerouting priority -500; }
+		add rule inet nodenet-test underlay iifname eth0 ip daddr 10.244.0.0/16 counter name plain
+		add rule inet nodenet-test underlay iifname eth0 udp dport 4789 counter name plain'`)
+	l.server.Serve(80)
+	l.Run("node1", "nodectl service add web --port 80 --node-port 30080 --select app=server")
+	l.Run("node1", "nodectl ingress add / web")
+	l.Host("visitor", "192.168.1.3")
+	l.Workload(1, "moved", "--ip 10.244.2.77")
+	c := l.chat()
+	defer c.Reset()
+	l.skips(c, true)
+
+	const get = " curl -sS -m 5 http://"
+	l.Until("node1", get+serverAddr, `^server saw 10\.244\.1\.1$`)
+	l.Until(scenario.Machine, "ip netns exec visitor"+get+"192.168.1.11:30080", `^server saw 192\.168\.1\.3$`)
+	l.Until(scenario.Machine, "ip netns exec visitor"+get+"192.168.1.11", `^server saw`)
+	l.Until(scenario.Machine, "ip netns exec moved"+get+serverAddr, `^server saw 10\.244\.2\.77$`)
+	l.skips(c, true)
+	l.Want(l.Run("node2", "nft list counter inet nodenet-test plain"), `packets 0 `)
+}
+
 // Blocks adds and removes blocks and networks, which costs neither a packet nor the session.
 func (l *Lab) Blocks() {
 	c := l.chat()
