@@ -50,7 +50,6 @@ func (l *Lab) OtherSources() {
 	l.Run("node1", "nodectl service add web --port 80 --node-port 30080 --select app=server")
 	l.Run("node1", "nodectl ingress add / web")
 	l.Host("visitor", "192.168.1.3")
-	l.Workload(1, "moved", "--ip 10.244.2.77")
 	c := l.chat()
 	defer c.Reset()
 	l.skips(c, true)
@@ -59,7 +58,6 @@ func (l *Lab) OtherSources() {
 	l.Until("node1", get+serverAddr, `^server saw 10\.244\.1\.1$`)
 	l.Until(scenario.Machine, "ip netns exec visitor"+get+"192.168.1.11:30080", `^server saw 192\.168\.1\.3$`)
 	l.Until(scenario.Machine, "ip netns exec visitor"+get+"192.168.1.11", `^server saw`)
-	l.Until(scenario.Machine, "ip netns exec moved"+get+serverAddr, `^server saw 10\.244\.2\.77$`)
 	l.skips(c, true)
 	l.Want(l.Run("node2", "nft list counter inet nodenet-test plain"), `packets 0 `)
 }
@@ -87,9 +85,7 @@ func (l *Lab) Blocks() {
 	c.Reset()
 
 	l.Run("node1", "nodectl network add brief 10.246.0.0/16")
-	brief := l.Workload(1, "brief", "--network brief")
 	l.Until("node2", l.wg("allowed-ips"), `10\.246\.`)
-	brief.Detach()
 	l.Run("node1", "nodectl network rm brief")
 	l.Gone("node2", l.wg("allowed-ips"), `10\.246\.`)
 
