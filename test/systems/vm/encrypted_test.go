@@ -27,6 +27,7 @@ func TestSystemEncrypted(t *testing.T) {
 	s.Want(s.Run("node2", "ip -d link show nw-cluster"), `\bwireguard\b`)
 	s.Until("node2", "nodectl status", `^node1 .*direct +1370`)
 	s.Want(s.Run("node2", "cat /sys/class/net/nw-cluster/gro_flush_timeout"), `^100000$`)
+	s.Reject(s.Run("node2", "nodectl status"), `^shortcut +(warn|FAIL)`) // also on a kernel that is too old for it
 	more()
 
 	s.Shell("node2", `nft -f - <<END
