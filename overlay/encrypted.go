@@ -18,7 +18,7 @@ import (
 
 // With encryption, VXLAN runs between the nodes' tunnel addresses, inside one WireGuard device. Package mesh gives
 // that device its keys and peers, and package shortcut lets busy traffic skip VXLAN.
-// Routing alone keeps the packets in it, whatever happens to nftables:
+// Routing alone keeps the packets in the device, whatever happens to nftables:
 //
 //	77: from RANGE lookup 78000000      RANGE dev nw-cluster
 //	77: to RANGE lookup 78000000        unreachable default

@@ -38,8 +38,8 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 		Busy: func() map[state.NodeID]bool {
 			ends, out := n.overlay.Busy(tunnel.BusyTime), map[state.NodeID]bool{}
 			for _, nv := range n.Store.Snapshot().View().Nodes {
-				out[nv.ID] = ends[cmp.Or(nv.Underlay, nv.Advertise)] || nv.WireGuard != nil && ends[nv.WireGuard.Addr] ||
-					n.shortcut.Used(nv.ID, tunnel.BusyTime)
+				out[nv.ID] = ends[cmp.Or(nv.Underlay, nv.Advertise)] ||
+					nv.WireGuard != nil && ends[nv.WireGuard.Addr] || n.shortcut.Used(nv.ID, tunnel.BusyTime)
 			}
 			return out
 		},

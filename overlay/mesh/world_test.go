@@ -234,7 +234,8 @@ func (n *testNode) kick(tunnel netip.Addr) {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	for key, p := range n.device.Peers {
-		if slices.Contains(p.Allowed, netip.PrefixFrom(tunnel, 32)) && p.Sent == 0 { // WireGuard itself would try again after five seconds
+		// WireGuard itself would try again after five seconds.
+		if slices.Contains(p.Allowed, netip.PrefixFrom(tunnel, 32)) && p.Sent == 0 {
 			if p.Sent = 148; !n.loseHandshake {
 				p.Handshake = time.Now()
 			}

@@ -116,7 +116,8 @@ func TestBlocksFollowTheView(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", step.name, diff)
 		}
 		if kernel.changes != step.changes || len(bs.byID) != len(got) {
-			t.Errorf("%s: %d changes and %d IDs, want %d and %d", step.name, kernel.changes, len(bs.byID), step.changes, len(got))
+			t.Errorf("%s: %d changes and %d IDs, want %d and %d", step.name, kernel.changes, len(bs.byID),
+				step.changes, len(got))
 		}
 	}
 }

@@ -90,7 +90,8 @@ func load(wireGuard int) (*ebpf.Collection, error) {
 	}
 	s.Maps[pairsMap] = &ebpf.MapSpec{Name: "nodenet_" + pairsMap, Type: ebpf.Hash, MaxEntries: mostPairs,
 		KeySize: uint32(binary.Size(pairKey{})), ValueSize: uint32(binary.Size(pairValue{}))}
-	for name, code := range map[string]asm.Instructions{sendName: sendProgram(wireGuard), receiveName: receiveProgram()} {
+	programs := map[string]asm.Instructions{sendName: sendProgram(wireGuard), receiveName: receiveProgram()}
+	for name, code := range programs {
 		s.Programs[name] = &ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: code}
 	}
 	return ebpf.NewCollection(s)

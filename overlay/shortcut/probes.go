@@ -81,7 +81,8 @@ func (s *Shortcut) probe(now time.Time) (map[state.NodeID]outcome, []state.NodeI
 // serves reports whether packets to a block can do without the tunnel's interface.
 func (s *Shortcut) serves(far *block, shaped []int) bool {
 	tunnel := int(far.Tunnel)
-	return s.kernel.senders[tunnel] != nil && !slices.Contains(shaped, tunnel) && fits(far.prefix, s.o.PathMTUs()[far.node])
+	return s.kernel.senders[tunnel] != nil && !slices.Contains(shaped, tunnel) &&
+		fits(far.prefix, s.o.PathMTUs()[far.node])
 }
 
 // fits reports whether the route to a block keeps its packets within a path MTU; 0: the device's. No route has an MTU
@@ -92,7 +93,8 @@ func fits(block netip.Prefix, pathMTU int) bool {
 
 // shapedLinks returns the indexes of the links that have a qdisc. A redirect would skip it, and its filters.
 func shapedLinks() (indexes []int) {
-	qdiscs, _ := rtnl.Dump(func() ([]netlink.Qdisc, error) { return netlink.QdiscList(nil) }) // the next probe asks again
+	// After an error, the next probe asks again.
+	qdiscs, _ := rtnl.Dump(func() ([]netlink.Qdisc, error) { return netlink.QdiscList(nil) })
 	for _, q := range qdiscs {
 		if q.Type() != "noqueue" {
 			indexes = append(indexes, q.Attrs().LinkIndex)
@@ -128,7 +130,8 @@ func (k *kernel) sendProbe(own, far *block) {
 	header = append(header, own.prefix.Addr().AsSlice()...)
 	header = append(header, far.prefix.Addr().AsSlice()...)
 
-	to := &unix.SockaddrLinklayer{Protocol: bigEndian(v.etherType), Ifindex: int(far.Tunnel), Halen: uint8(len(far.MAC))}
+	to := &unix.SockaddrLinklayer{Protocol: bigEndian(v.etherType), Ifindex: int(far.Tunnel),
+		Halen: uint8(len(far.MAC))}
 	copy(to.Addr[:], far.MAC[:])
 	_ = unix.Sendto(k.socket, header, 0, to) // the program has counted it, unless the tunnel is down for all packets
 }

@@ -19,7 +19,8 @@ func TestOnlyBusyPairsAreProbed(t *testing.T) {
 	s.kernel = k
 	s.blocks = newBlocks()
 	s.blocks.byID[1] = &block{prefix: netip.MustParsePrefix("10.1.1.0/24"), node: "self"}
-	s.blocks.byID[2] = &block{prefix: netip.MustParsePrefix("10.1.2.0/24"), node: "far", blockValue: blockValue{Tunnel: 1}}
+	s.blocks.byID[2] = &block{prefix: netip.MustParsePrefix("10.1.2.0/24"), node: "far",
+		blockValue: blockValue{Tunnel: 1}}
 
 	now := time.Now()
 	for _, step := range []struct {

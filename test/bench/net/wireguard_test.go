@@ -3,8 +3,6 @@ package net
 import (
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -44,28 +42,18 @@ for n in 1 2; do
   ip -n hand$n route add 10.99.$m.0/24 via 10.99.0.$m
 done`
 
-// encryptedPath is a path with the processes that work for it, besides this one.
-type encryptedPath struct {
-	path
-	processes []int
-}
-
-// cpu returns the microseconds of CPU for each round trip. The virtual machine's clock counts the instructions of its
-// one processor, also those of the kernel's WireGuard threads.
-func (p *encryptedPath) cpu(l load) (float64, error) {
+// encryptedCPU returns the microseconds of CPU for each round trip. WireGuard's processes use all cores, so time is not
+// CPU time. But the virtual machine's clock counts the instructions of its one processor, whatever they are for.
+func (p *path) encryptedCPU(l load) (float64, error) {
 	if *debian {
-		return p.measure(l)
+		alone := *p
+		alone.daemons = nil
+		return alone.measure(l)
 	}
-	pids := append([]int{os.Getpid()}, p.processes...)
-	before, err := paired.CPU(pids...)
-	if err == nil {
-		_, err = p.measure(l)
-	}
-	if err != nil {
-		return 0, err
-	}
-	after, err := paired.CPU(pids...)
-	return (after - before).Seconds() * 1e6 / float64(l.connections*l.trips), err
+	before := processor() + p.daemonTime()
+	_, err := p.measure(l)
+	spent := processor() + p.daemonTime() - before
+	return spent.Seconds() * 1e6 / float64(l.connections*l.trips), err
 }
 
 // TestWireGuard measures the CPU time of a round trip and a megabyte through a VIP of an encrypted cluster, beside
@@ -75,7 +63,7 @@ func TestWireGuard(t *testing.T) {
 		needs.Target(t, "bench-net")
 	}
 	needs.Program(t, "wg")
-	var paths []encryptedPath
+	var paths []path
 	all := scenario.New(t)
 	for i, build := range paired.Builds() {
 		s := all.Part(t)
@@ -83,15 +71,17 @@ func TestWireGuard(t *testing.T) {
 		if i == 0 {
 			paths = encryptedByHand(s)
 		}
-		p := encryptedPath{path: inCluster(s, byVIP, i)}
+		p := inCluster(s, byVIP, i)
 		p.name = build.Name
 		for n := 1; n <= 2; n++ {
-			p.processes = append(p.processes, processesIn(s, filepath.Base(s.Lab.Node(n).Netns))...)
+			for _, process := range s.Lab.Node(n).WireGuard() {
+				p.daemons = append(p.daemons, process.PID)
+			}
 		}
 		paths = append(paths, p)
 	}
 	kind := "the kernel's WireGuard"
-	if len(paths[0].processes) > 0 {
+	if len(paths[0].daemons) > 0 {
 		kind = "WireGuard in user space"
 	} else if !*debian {
 		t.Log("| the kernel's WireGuard works in threads of its own, so only the virtual machine measures it |")
@@ -99,32 +89,28 @@ func TestWireGuard(t *testing.T) {
 	}
 
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * len(paths))) // none is taken from a thread in a system call
-	var plain []path
 	for _, p := range paths {
 		p.serve(t)
-		plain = append(plain, p.path)
 	}
-	warmUp(t, plain)
-	for _, m := range []struct {
-		name string
-		load load
-	}{
-		{"round trip", load{connections: 1, trips: 300}},
-		{"megabyte", load{connections: 1, trips: 15, megabytes: true}},
+	warmUp(t, paths)
+	for _, l := range []load{
+		{name: "round trip", connections: 1, trips: 300},
+		{name: "megabyte", connections: 1, trips: 15, megabytes: true},
 	} {
-		micros, err := paired.Run(len(paths), time.Minute, func(i int) (float64, error) { return paths[i].cpu(m.load) })
+		measure := func(i int) (float64, error) { return paths[i].encryptedCPU(l) }
+		micros, err := paired.Run(len(paths), time.Minute, measure)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, p := range paths {
-			t.Logf("| %s, %s, %s | %.1f µs | %s |", kind, m.name, p.name, paired.Median(micros[i]),
+			t.Logf("| %s, %s, %s | %.1f µs | %s |", kind, l.name, p.name, paired.Median(micros[i]),
 				paired.Of(micros[i], micros[0]))
 		}
 	}
 }
 
 // encryptedByHand builds wireGuardByHand, and returns its routed path and the one with VXLAN.
-func encryptedByHand(s *scenario.Scenario) []encryptedPath {
+func encryptedByHand(s *scenario.Scenario) []path {
 	var processes []int
 	for n := 1; n <= 2; n++ {
 		hand := s.Host(fmt.Sprint("hand", n), fmt.Sprint("192.168.1.20", n))
@@ -139,11 +125,11 @@ func encryptedByHand(s *scenario.Scenario) []encryptedPath {
 		}
 	}
 	s.Shell(scenario.Machine, wireGuardByHand)
-	byHand := func(name, workloads, addr string) encryptedPath {
-		return encryptedPath{processes: processes, path: path{name: name, client: "/run/netns/" + workloads + "1",
-			server: "/run/netns/" + workloads + "2", addr: netip.MustParseAddr(addr)}}
+	byHand := func(name, workloads, addr string) path {
+		return path{name: name, client: "/run/netns/" + workloads + "1", server: "/run/netns/" + workloads + "2",
+			addr: netip.MustParseAddr(addr), daemons: processes}
 	}
-	return []encryptedPath{byHand("routes by hand", "r", "10.98.2.2"), byHand("VXLAN by hand", "e", "10.99.2.2")}
+	return []path{byHand("routes by hand", "r", "10.98.2.2"), byHand("VXLAN by hand", "e", "10.99.2.2")}
 }
 
 func processesIn(s *scenario.Scenario, namespace string) (pids []int) {

@@ -116,7 +116,9 @@ func (l *Lab) Repairs() {
 	c := l.chat()
 	defer c.Reset()
 	l.skips(c, true)
-	for _, damage := range []string{"tc qdisc del dev nw-cluster clsact", "ip link del nv-pods", "ip link del nw-cluster"} {
+	for _, damage := range []string{
+		"tc qdisc del dev nw-cluster clsact", "ip link del nv-pods", "ip link del nw-cluster",
+	} {
 		l.Run("node2", damage)
 		l.goesOn(c)
 		l.skips(c, true)

@@ -31,7 +31,8 @@ func TestSystemShortcutBesideLastRelease(t *testing.T) {
 		c.install(today)
 	}
 	mixed := func() {
-		c.untilStatus("node1", "nodectl", "2 alive", `^versions +warn .*upgrade node2 for .*without VXLAN`, `^encryption +ok`)
+		c.untilStatus("node1", "nodectl", "2 alive", `^versions +warn .*upgrade node2 for .*without VXLAN`,
+			`^encryption +ok`)
 		c.Takes(conn, "node1", scenario.PastTunnel, false)
 		c.Gone("node1", "sh status", `^shortcut .*node2`)
 	}
