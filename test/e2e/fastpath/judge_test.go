@@ -143,9 +143,11 @@ func (r *trial) compare(after string) {
 		want := all.of(s.paths[slowHalf], s.protocol, s.port)
 		if !s.open && s.history[len(s.history)-1] == "connect" {
 			// With the cache, a SYN replaces an entry that the server has reset. Without, only one that the client has.
-			isClosed := func(e tracked) bool { return e.state == nl.TCP_CONNTRACK_CLOSE }
-			got = slices.DeleteFunc(got, isClosed)
-			want = slices.DeleteFunc(want, isClosed)
+			isNotOpen := func(e tracked) bool {
+				return e.state == nl.TCP_CONNTRACK_CLOSE || e.state == nl.TCP_CONNTRACK_SYN_SENT
+			}
+			got = slices.DeleteFunc(got, isNotOpen)
+			want = slices.DeleteFunc(want, isNotOpen)
 		}
 		same := func(a, b tracked) bool {
 			apart := max(a.timeout, b.timeout) - min(a.timeout, b.timeout)
@@ -182,8 +184,10 @@ func (s *script) connect(dice *rand.Rand) {
 		s.next[i] += 1000 + dice.Uint32()>>(2+dice.IntN(2)*16)
 	}
 	s.open = s.control(client, syn)
-	s.sound = s.open
-	if s.open && s.denying && s.name != "masqueraded" {
+	masqueraded := s.name == "masqueraded"
+	// A stray entry can make conntrack translate the client's port too, and the cache takes only one translation.
+	s.sound = s.open && (masqueraded || s.peer[cachedHalf].Port() == s.port)
+	if s.open && s.denying && !masqueraded {
 		s.fail("a new connection has passed the policy")
 	}
 	if s.open {
