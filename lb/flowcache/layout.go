@@ -3,13 +3,15 @@ package flowcache
 import (
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/bpfasm"
 )
 
 // This file has the memory layouts of the programs. Offsets and sizes are in bytes.
 
 // Registers that survive calls.
 const (
-	regSKB   = asm.R6
+	regSKB   = bpfasm.SKB
 	regCPU   = asm.R7 // this processor's value of the map "cpu"
 	regFound = asm.R8 // a value in another map
 	regNow   = asm.R9 // nanoseconds of the coarse monotonic clock
@@ -19,14 +21,14 @@ const (
 
 // Fields of struct __sk_buff in linux/bpf.h.
 var (
-	skbLen      = place{regSKB, 0}
-	skbMark     = place{regSKB, 8}
-	skbProtocol = place{regSKB, 16}
-	skbTagged   = place{regSKB, 20}
-	skbPriority = place{regSKB, 32}
-	skbIfindex  = place{regSKB, 40}
-	skbTCIndex  = place{regSKB, 44}
-	skbGSOSize  = place{regSKB, 176}
+	skbLen      = bpfasm.At(regSKB, 0)
+	skbMark     = bpfasm.At(regSKB, 8)
+	skbProtocol = bpfasm.At(regSKB, 16)
+	skbTagged   = bpfasm.At(regSKB, 20)
+	skbPriority = bpfasm.At(regSKB, 32)
+	skbIfindex  = bpfasm.At(regSKB, 40)
+	skbTCIndex  = bpfasm.At(regSKB, 44)
+	skbGSOSize  = bpfasm.At(regSKB, 176)
 )
 
 // Values of tc_index, by which one program hands a packet to the next.
@@ -188,17 +190,17 @@ const gateBits = 12
 
 // The stack.
 var (
-	packet     = place{asm.RFP, -headersBytes}
-	outer      = packet.plus(-(outerBytes + linkBytes)) // with the inner Ethernet header
-	entry      = outer.plus(-(mostEntryBytes + progressBytes))
-	route      = entry.plus(-routeBytes)
-	reverse    = route.plus(-40)     // the key of the other direction
-	argument   = reverse.plus(-16)   // a small key or value for a helper
-	frameSize  = argument.plus(-4)   // uint32: see assembler.measure
-	handedOn   = frameSize.plus(-4)  // uint32: tc_index as it came
-	segmentEnd = handedOn.plus(-4)   // uint32: as progressEnd
-	segmentAck = segmentEnd.plus(-4) // uint32
-	mayLearn   = segmentAck.plus(-4) // uint32: becomes cpuLearn
+	packet     = bpfasm.At(asm.RFP, -headersBytes)
+	outer      = packet.Plus(-(outerBytes + linkBytes)) // with the inner Ethernet header
+	entry      = outer.Plus(-(mostEntryBytes + progressBytes))
+	route      = entry.Plus(-routeBytes)
+	reverse    = route.Plus(-40)     // the key of the other direction
+	argument   = reverse.Plus(-16)   // a small key or value for a helper
+	frameSize  = argument.Plus(-4)   // uint32: see assembler.measure
+	handedOn   = frameSize.Plus(-4)  // uint32: tc_index as it came
+	segmentEnd = handedOn.Plus(-4)   // uint32: as progressEnd
+	segmentAck = segmentEnd.Plus(-4) // uint32
+	mayLearn   = segmentAck.Plus(-4) // uint32: becomes cpuLearn
 )
 
 // version is where an IP version has its fields in a copy of the headers (RFC 791 section 3.1, RFC 8200 section 3).
@@ -267,9 +269,9 @@ func padded(n int16) int16 { return (n + 7) &^ 7 }
 type endpoint struct{ addr, port place }
 
 func (v version) source(key place) endpoint {
-	return endpoint{key, key.plus(2 * v.addrBytes())}
+	return endpoint{key, key.Plus(2 * v.addrBytes())}
 }
 
 func (v version) destination(key place) endpoint {
-	return endpoint{key.plus(v.addrBytes()), key.plus(2*v.addrBytes() + 2)}
+	return endpoint{key.Plus(v.addrBytes()), key.Plus(2*v.addrBytes() + 2)}
 }

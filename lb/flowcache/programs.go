@@ -8,6 +8,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/bpfasm"
 	"nodenet/lb/flowcache/window"
 )
 
@@ -110,46 +111,46 @@ func load(t tuning) (*ebpf.Collection, error) {
 func assemble(t tuning, write func(*assembler)) asm.Instructions {
 	const tcxNext, tcxDrop = -1, 2
 	a := &assembler{tuning: t}
-	a.emit(asm.Mov.Reg(regSKB, asm.R1))
+	a.Emit(asm.Mov.Reg(regSKB, asm.R1))
 	write(a)
-	a.label(next)
-	a.emit(asm.Mov.Imm(asm.R0, tcxNext), asm.Return())
-	for _, i := range a.code {
+	a.Label(next)
+	a.Emit(asm.Mov.Imm(asm.R0, tcxNext), asm.Return())
+	for _, i := range a.Code {
 		if i.Reference() == drop { // the verifier refuses code that nothing reaches
-			a.label(drop)
-			a.emit(asm.Mov.Imm(asm.R0, tcxDrop), asm.Return())
+			a.Label(drop)
+			a.Emit(asm.Mov.Imm(asm.R0, tcxDrop), asm.Return())
 			break
 		}
 	}
-	return a.code
+	return a.Code
 }
 
 // needPlain jumps for a packet with a VLAN tag or a mark.
 func (a *assembler) needPlain(otherwise string) {
-	a.branch(skbTagged, asm.Word, asm.JNE, 0, otherwise)
-	a.branch(skbMark, asm.Word, asm.JNE, 0, otherwise)
+	a.Branch(skbTagged, asm.Word, asm.JNE, 0, otherwise)
+	a.Branch(skbMark, asm.Word, asm.JNE, 0, otherwise)
 }
 
 // takeIndex moves the packet's tc_index to the stack. An echo keeps it, and is marked for the rule that drops it.
 func (a *assembler) takeIndex() {
-	a.copy(handedOn, skbTCIndex, 4)
-	a.emit(asm.JEq.Imm(asm.R0, echo, "echo"))
-	a.set(skbTCIndex, 0, asm.Word)
-	a.jump("taken")
-	a.label("echo")
-	a.set(skbPriority, window.Priority, asm.Word)
-	a.label("taken")
+	a.Copy(handedOn, skbTCIndex, 4)
+	a.Emit(asm.JEq.Imm(asm.R0, echo, "echo"))
+	a.Set(skbTCIndex, 0, asm.Word)
+	a.Jump("taken")
+	a.Label("echo")
+	a.Set(skbPriority, window.Priority, asm.Word)
+	a.Label("taken")
 }
 
 // forEach writes a body for each of some kinds. It runs for a packet whose frame is at an offset, with its headers on
 // the stack, and must end with a jump. R0 has the frame's EtherType.
 func (a *assembler) forEach(kinds []kind, offset int16, otherwise string, body func()) {
 	for _, v := range versions {
-		a.emit(asm.JEq.Imm(asm.R0, onWire(v.etherType), "ipv"+v.suffix))
+		a.Emit(asm.JEq.Imm(asm.R0, bpfasm.OnWire(v.etherType), "ipv"+v.suffix))
 	}
-	a.jump(otherwise)
+	a.Jump(otherwise)
 	for _, v := range versions {
-		a.label("ipv" + v.suffix)
+		a.Label("ipv" + v.suffix)
 		for _, a.kind = range kinds {
 			if a.version != v {
 				continue
@@ -158,37 +159,37 @@ func (a *assembler) forEach(kinds []kind, offset int16, otherwise string, body f
 			a.readHeaders(packet, offset, a.ports+a.length-atFrame, other)
 			a.needProtocol(v, packet, int32(a.number), other)
 			body()
-			a.label(other)
+			a.Label(other)
 		}
-		a.jump(otherwise)
+		a.Jump(otherwise)
 	}
 }
 
 func (a *assembler) readHeaders(to place, offset, n int16, otherwise string) {
-	a.clear(to, 8)
-	a.read(to.plus(atFrame), offset, n, otherwise)
+	a.Clear(to, 8)
+	a.Read(to.Plus(atFrame), offset, n, otherwise)
 }
 
 // needProtocol also jumps for fragments, and for packets with IP options or extension headers.
 func (a *assembler) needProtocol(v version, headers place, protocol int32, otherwise string) {
-	a.branch(headers.plus(v.protocol), asm.Byte, asm.JNE, protocol, otherwise)
+	a.Branch(headers.Plus(v.protocol), asm.Byte, asm.JNE, protocol, otherwise)
 	if v == ipv4 {
-		a.branch(headers.plus(atIP), asm.Byte, asm.JNE, 0x45, otherwise)
-		a.branch(headers.plus(atIP+ipFragment), asm.Half, asm.JSet, onWire(0x3fff), otherwise)
+		a.Branch(headers.Plus(atIP), asm.Byte, asm.JNE, 0x45, otherwise)
+		a.Branch(headers.Plus(atIP+ipFragment), asm.Half, asm.JSet, bpfasm.OnWire(0x3fff), otherwise)
 	}
 }
 
 // packetKey is the key of the packet on the stack.
-func (a *assembler) packetKey() place { return packet.plus(a.key) }
+func (a *assembler) packetKey() place { return packet.Plus(a.key) }
 
 // redirect ends the program: the packet leaves by the interface with this index, and passes its queue.
 func (a *assembler) redirect(index place, result outcome) {
 	a.count(result)
-	a.load(asm.R1, index, asm.Word)
-	a.emit(asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call(), asm.Return())
+	a.Load(asm.R1, index, asm.Word)
+	a.Redirect(0)
 }
 
 func (a *assembler) count(result outcome) {
-	a.emit(asm.Mov.Imm(asm.R1, 1))
-	a.add(cpu(8 * int16(result)))
+	a.Emit(asm.Mov.Imm(asm.R1, 1))
+	a.Add(cpu(8 * int16(result)))
 }

@@ -205,8 +205,8 @@ func TestSummedByNIC(t *testing.T) {
 			h.talk(there, back)
 			far, err := net.InterfaceByName("far")
 			h.must(err)
-			context := make([]byte, skbIfindex.offset+4)
-			binary.NativeEndian.PutUint32(context[skbIfindex.offset:], uint32(far.Index))
+			context := make([]byte, skbIfindex.Offset+4)
+			binary.NativeEndian.PutUint32(context[skbIfindex.Offset:], uint32(far.Index))
 			back.summed = true
 			verdict, err := c.kernel.Load().objects.Programs[forwardProgram].Run(
 				&ebpf.RunOptions{Data: back.bytes()[virtioLen:], Context: context, Flags: checksumComplete})

@@ -3,6 +3,8 @@ package flowcache
 import (
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/bpfasm"
 )
 
 // With a fast tunnel, the programs also add and strip the header of VXLAN:
@@ -27,45 +29,45 @@ const (
 // learnTunnel notes in a new entry whether its packets arrive or leave by a tunnel that they may bypass.
 func (a *assembler) learnTunnel() {
 	out, done := a.local("out"), a.local("tunnelled")
-	a.lookUp(asm.R0, tunnelsMap, entry.plus(entryIn), out)
+	a.LookUp(asm.R0, tunnelsMap, entry.Plus(entryIn), out)
 	a.setFlags(fromTunnel)
-	a.jump(done)
-	a.label(out)
-	a.lookUp(asm.R0, tunnelsMap, entry.plus(entryOut), done)
+	a.Jump(done)
+	a.Label(out)
+	a.LookUp(asm.R0, tunnelsMap, entry.Plus(entryOut), done)
 	a.setFlags(toTunnel)
-	a.label(done)
+	a.Label(done)
 }
 
 // encapsulate is a part of forward. It sends a rewritten packet by the NIC if it has a route, and otherwise goes on.
 func (a *assembler) encapsulate() {
 	offer, done := a.local("offer"), a.local("tunnel")
 	a.needFlag(entry, toTunnel, done)
-	a.branch(skbLen, asm.Word, asm.JGT, longestFrame, done)
+	a.Branch(skbLen, asm.Word, asm.JGT, longestFrame, done)
 	a.findRoute(entryOut, offer)
 	a.adjustRoom(outerLen, unix.BPF_F_ADJ_ROOM_ENCAP_L3_IPV4|unix.BPF_F_ADJ_ROOM_ENCAP_L4_UDP|
 		unix.BPF_F_ADJ_ROOM_ENCAP_L2_ETH|ethernetLen<<unix.BPF_ADJ_ROOM_ENCAP_L2_SHIFT, done)
 	a.completeOuter()
-	a.write(0, route.plus(routeHeader+atFrame), outerLen, 0)
-	a.write(outerLen, packet.plus(atFrame), ethernetLen, 0)
-	a.redirect(route.plus(routeNIC), direct)
+	a.write(0, route.Plus(routeHeader+atFrame), outerLen, 0)
+	a.write(outerLen, packet.Plus(atFrame), ethernetLen, 0)
+	a.redirect(route.Plus(routeNIC), direct)
 
-	a.label(offer)
+	a.Label(offer)
 	a.offer(offeredOut)
-	a.copy(found(routeTunnel), entry.plus(entryOut), 4)
-	a.label(done)
+	a.Copy(found(routeTunnel), entry.Plus(entryOut), 4)
+	a.Label(done)
 }
 
 // findRoute copies the route that is valid for the packet. tunnel is the entry's field with its interface.
 func (a *assembler) findRoute(tunnel int16, otherwise string) {
-	a.lookUp(regFound, a.local(routesMap), a.packetKey(), otherwise)
+	a.LookUp(regFound, a.local(routesMap), a.packetKey(), otherwise)
 	a.copySealed(route, a.packetKey(), routeBytes, otherwise)
 	a.needValid(route, otherwise)
-	a.same(route.plus(routeTunnel), entry.plus(tunnel), 4, otherwise)
+	a.Same(route.Plus(routeTunnel), entry.Plus(tunnel), 4, otherwise)
 }
 
 // adjustRoom inserts or removes bytes behind the Ethernet header, or jumps.
 func (a *assembler) adjustRoom(bytes int32, flags int64, otherwise string) {
-	a.emit(asm.Mov.Reg(asm.R1, regSKB), asm.Mov.Imm(asm.R2, bytes), asm.Mov.Imm(asm.R3, unix.BPF_ADJ_ROOM_MAC),
+	a.Emit(asm.Mov.Reg(asm.R1, regSKB), asm.Mov.Imm(asm.R2, bytes), asm.Mov.Imm(asm.R3, unix.BPF_ADJ_ROOM_MAC),
 		asm.LoadImm(asm.R4, flags|unix.BPF_F_ADJ_ROOM_FIXED_GSO, asm.DWord), asm.FnSkbAdjustRoom.Call(),
 		asm.JNE.Imm(asm.R0, 0, otherwise))
 }
@@ -73,75 +75,75 @@ func (a *assembler) adjustRoom(bytes int32, flags int64, otherwise string) {
 // completeOuter fills in the fields of the route's header that differ between packets. The helper cannot ask for a
 // UDP checksum, which is optional over IPv4 (RFC 7348 section 5).
 func (a *assembler) completeOuter() {
-	header := route.plus(routeHeader)
+	header := route.Plus(routeHeader)
 	a.lengthFrom(atIP)
-	a.store(header.plus(atIP+ipLength), asm.R0, asm.Half)
+	a.Store(header.Plus(atIP+ipLength), asm.R0, asm.Half)
 	a.lengthFrom(atUDP)
-	a.store(header.plus(atUDPLength), asm.R0, asm.Half)
-	a.set(header.plus(atUDPLength+2), 0, asm.Half)
-	a.emit(asm.FnGetPrandomU32.Call()) // a router may fragment the packet
-	a.store(header.plus(atIP+ipID), asm.R0, asm.Half)
+	a.Store(header.Plus(atUDPLength), asm.R0, asm.Half)
+	a.Set(header.Plus(atUDPLength+2), 0, asm.Half)
+	a.Emit(asm.FnGetPrandomU32.Call()) // a router may fragment the packet
+	a.Store(header.Plus(atIP+ipID), asm.R0, asm.Half)
 
 	// As the kernel does, copy the ECN field, but not a congestion mark (RFC 3168 section 9.1.1).
 	a.innerECN(asm.R1)
-	a.emit(asm.JNE.Imm(asm.R1, congestion, a.local("ecn")), asm.Sub.Imm(asm.R1, 1))
-	a.label(a.local("ecn"))
-	a.load(asm.R0, header.plus(atIP+ipTOS), asm.Byte)
-	a.emit(asm.And.Imm(asm.R0, ^ecnBits), asm.Or.Reg(asm.R0, asm.R1))
-	a.store(header.plus(atIP+ipTOS), asm.R0, asm.Byte)
+	a.Emit(asm.JNE.Imm(asm.R1, congestion, a.local("ecn")), asm.Sub.Imm(asm.R1, 1))
+	a.Label(a.local("ecn"))
+	a.Load(asm.R0, header.Plus(atIP+ipTOS), asm.Byte)
+	a.Emit(asm.And.Imm(asm.R0, ^ecnBits), asm.Or.Reg(asm.R0, asm.R1))
+	a.Store(header.Plus(atIP+ipTOS), asm.R0, asm.Byte)
 
-	a.set(header.plus(atIP+ipChecksum), 0, asm.Half)
+	a.Set(header.Plus(atIP+ipChecksum), 0, asm.Half)
 	for at := int16(atIP); at < atUDP; at += 4 {
-		a.load(asm.R1, header.plus(at), asm.Word)
-		a.emit(asm.Add.Reg(asm.R0, asm.R1))
+		a.Load(asm.R1, header.Plus(at), asm.Word)
+		a.Emit(asm.Add.Reg(asm.R0, asm.R1))
 	}
 	a.fold(3)
-	a.emit(asm.Xor.Imm(asm.R0, 0xffff))
-	a.store(header.plus(atIP+ipChecksum), asm.R0, asm.Half)
+	a.Emit(asm.Xor.Imm(asm.R0, 0xffff))
+	a.Store(header.Plus(atIP+ipChecksum), asm.R0, asm.Half)
 }
 
 // lengthFrom computes in R0 the packet's length from one of its outer headers on, as that header states it.
 func (a *assembler) lengthFrom(header int32) {
-	a.load(asm.R0, skbLen, asm.Word)
-	a.emit(asm.Sub.Imm(asm.R0, header-atFrame), asm.HostTo(asm.BE, asm.R0, asm.Half))
+	a.Load(asm.R0, skbLen, asm.Word)
+	a.Emit(asm.Sub.Imm(asm.R0, header-atFrame), asm.HostTo(asm.BE, asm.R0, asm.Half))
 }
 
 func (a *assembler) innerECN(to asm.Register) {
-	a.load(to, packet.plus(atIP+ipTOS), asm.Byte)
+	a.Load(to, packet.Plus(atIP+ipTOS), asm.Byte)
 	if a.version == ipv6 {
-		a.emit(asm.RSh.Imm(to, 4))
+		a.Emit(asm.RSh.Imm(to, 4))
 	}
-	a.emit(asm.And.Imm(to, ecnBits))
+	a.Emit(asm.And.Imm(to, ecnBits))
 }
 
 // offerSlot makes regFound point to this processor's offer for the packet's connection.
 func (a *assembler) offerSlot() {
 	a.lookUpOwn(regFound, offersMap)
 	a.hashKey(a.packetKey())
-	a.emit(asm.RSh.Imm(asm.R2, 64-offerBits), asm.LSh.Imm(asm.R2, offerShift), asm.Add.Reg(regFound, asm.R2))
+	a.Emit(asm.RSh.Imm(asm.R2, 64-offerBits), asm.LSh.Imm(asm.R2, offerShift), asm.Add.Reg(regFound, asm.R2))
 }
 
 // offer begins the offer of a packet with an entry, at regFound.
 func (a *assembler) offer(kind int32) {
 	a.offerSlot()
-	a.copy(found(atGeneration), entry.plus(atGeneration), 4)
-	a.copy(found(atSize), frameSize, 4)
-	a.copy(found(offerKey), a.packetKey(), a.keyBytes()+8) // with both sequence numbers
+	a.Copy(found(atGeneration), entry.Plus(atGeneration), 4)
+	a.Copy(found(atSize), frameSize, 4)
+	a.Copy(found(offerKey), a.packetKey(), a.keyBytes()+8) // with both sequence numbers
 	a.handOn(kind, found(offerIndex))
 }
 
 // findOffer copies the packet's offer to the route on the stack, or jumps.
 func (a *assembler) findOffer(otherwise string) {
 	a.offerSlot()
-	a.same(found(offerIndex), handedOn, 4, otherwise)
-	a.same(found(offerKey), a.packetKey(), a.keyBytes()+8, otherwise)
-	a.copy(route, found(0), routeBytes)
+	a.Same(found(offerIndex), handedOn, 4, otherwise)
+	a.Same(found(offerKey), a.packetKey(), a.keyBytes()+8, otherwise)
+	a.Copy(route, found(0), routeBytes)
 }
 
 // saveRoute puts the route on the stack into its map.
 func (a *assembler) saveRoute() {
 	a.finish(a.packetKey(), route, routeBytes)
-	a.update(a.local(routesMap), a.packetKey(), route, unix.BPF_ANY)
+	a.Update(a.local(routesMap), a.packetKey(), route, unix.BPF_ANY)
 }
 
 // acceptOffer is a part of forward. The host has accepted the outer header of a packet that leaves the tunnel.
@@ -150,34 +152,34 @@ func (a *assembler) acceptOffer() {
 	a.needIndex(handedOn, offeredIn, done)
 	a.needFlag(entry, fromTunnel, done)
 	a.findOffer(done)
-	a.copy(route.plus(routeTunnel), skbIfindex, 4)
+	a.Copy(route.Plus(routeTunnel), skbIfindex, 4)
 	a.saveRoute()
-	a.label(done)
+	a.Label(done)
 }
 
 // forInnerTCP is forEach for the frame in a UDP packet, whose headers it also copies to the stack.
 func (a *assembler) forInnerTCP(body func()) {
-	a.branch(skbProtocol, asm.Word, asm.JNE, onWire(unix.ETH_P_IP), next)
+	a.Branch(skbProtocol, asm.Word, asm.JNE, bpfasm.OnWire(unix.ETH_P_IP), next)
 	a.needPlain(next)
 	a.readHeaders(outer, 0, outerLen+ethernetLen, next)
 	a.needProtocol(ipv4, outer, unix.IPPROTO_UDP, next)
-	a.load(asm.R0, outer.plus(atInnerType), asm.Half)
+	a.Load(asm.R0, outer.Plus(atInnerType), asm.Half)
 	a.forEach(tcpKinds, outerLen, next, body)
 }
 
 // sent saves the header that the kernel has given to an offered packet.
 func (a *assembler) sent() {
 	a.needIndex(skbTCIndex, offeredOut, next)
-	a.copy(handedOn, skbTCIndex, 4)
-	a.branch(skbPriority, asm.Word, asm.JNE, 0, next)
+	a.Copy(handedOn, skbTCIndex, 4)
+	a.Branch(skbPriority, asm.Word, asm.JNE, 0, next)
 	a.forInnerTCP(func() {
 		a.findOffer(next)
-		a.set(skbTCIndex, 0, asm.Word) // only now: it might have been another program's
+		a.Set(skbTCIndex, 0, asm.Word) // only now: it might have been another program's
 		a.needProof()
-		a.copy(route.plus(routeNIC), skbIfindex, 4)
-		a.copy(route.plus(routeHeader), outer, outerBytes)
+		a.Copy(route.Plus(routeNIC), skbIfindex, 4)
+		a.Copy(route.Plus(routeHeader), outer, outerBytes)
 		a.saveRoute()
-		a.jump(next)
+		a.Jump(next)
 	})
 }
 
@@ -185,16 +187,16 @@ func (a *assembler) sent() {
 // should find that out.
 func (a *assembler) needProof() {
 	unknown, proven := a.local("unknown"), a.local("proven")
-	peer := ipv4.destination(outer.plus(ipv4.key)).addr
-	a.lookUp(regFound, peersMap, peer, unknown)
-	a.set(found(peerUsed), 1, asm.Byte)
-	a.branch(found(peerProven), asm.Byte, asm.JNE, 0, proven)
-	a.jump(next)
-	a.label(unknown)
-	a.clear(argument, peerBytes)
-	a.update(peersMap, peer, argument, unix.BPF_NOEXIST)
-	a.jump(next)
-	a.label(proven)
+	peer := ipv4.destination(outer.Plus(ipv4.key)).addr
+	a.LookUp(regFound, peersMap, peer, unknown)
+	a.Set(found(peerUsed), 1, asm.Byte)
+	a.Branch(found(peerProven), asm.Byte, asm.JNE, 0, proven)
+	a.Jump(next)
+	a.Label(unknown)
+	a.Clear(argument, peerBytes)
+	a.Update(peersMap, peer, argument, unix.BPF_NOEXIST)
+	a.Jump(next)
+	a.Label(proven)
 }
 
 // decap strips the outer header of a packet that has an entry and a route, and forwards it.
@@ -202,60 +204,60 @@ func (a *assembler) needProof() {
 // It leaves merged packets (GRO) to the kernel. They would keep the tunnel's segmentation flags, which break a virtual
 // machine or a tunnel behind the port.
 func (a *assembler) decap() {
-	a.branch(skbGSOSize, asm.Word, asm.JNE, 0, next)
+	a.Branch(skbGSOSize, asm.Word, asm.JNE, 0, next)
 	a.forInnerTCP(func() {
 		offer := a.local("offer")
 		a.needUsual(next)
 		a.measure(outerLen)
-		a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
-		a.lookUp(regFound, a.local(entriesMap), a.packetKey(), next)
+		a.Emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
+		a.LookUp(regFound, a.local(entriesMap), a.packetKey(), next)
 		a.needEntry(next, next)
 		a.needFlag(entry, confirmed, next)
 		a.needFlag(entry, fromTunnel, next)
 		a.needPlainOuter()
 		a.lookUpOwn(regCPU, cpuMap)
-		a.store(argument.plus(8), regFound, asm.DWord)
+		a.Store(argument.Plus(8), regFound, asm.DWord)
 		a.findRoute(entryIn, offer)
 		a.needRouteHeader(offer)
-		a.load(regFound, argument.plus(8), asm.DWord)
+		a.Load(regFound, argument.Plus(8), asm.DWord)
 		a.follow(outerLen)
 		a.skipConntrack(next)
 		a.countService(outerLen, next)
 		a.strip()
 		a.rewrite()
-		a.redirect(entry.plus(entryOut), direct)
+		a.redirect(entry.Plus(entryOut), direct)
 
-		a.label(offer)
+		a.Label(offer)
 		a.offer(offeredIn)
-		a.copy(found(routeNIC), skbIfindex, 4)
-		a.copy(found(routeHeader), outer, outerBytes)
-		a.jump(next)
+		a.Copy(found(routeNIC), skbIfindex, 4)
+		a.Copy(found(routeHeader), outer, outerBytes)
+		a.Jump(next)
 	})
 }
 
 // needPlainOuter leaves a packet to the kernel if a length is wrong, or if its ECN field must change (RFC 6040).
 func (a *assembler) needPlainOuter() {
 	a.lengthFrom(atIP)
-	a.load(asm.R1, outer.plus(atIP+ipLength), asm.Half)
-	a.emit(asm.JNE.Reg(asm.R0, asm.R1, next))
+	a.Load(asm.R1, outer.Plus(atIP+ipLength), asm.Half)
+	a.Emit(asm.JNE.Reg(asm.R0, asm.R1, next))
 	a.lengthFrom(atUDP)
-	a.load(asm.R1, outer.plus(atUDPLength), asm.Half)
-	a.emit(asm.JNE.Reg(asm.R0, asm.R1, next))
+	a.Load(asm.R1, outer.Plus(atUDPLength), asm.Half)
+	a.Emit(asm.JNE.Reg(asm.R0, asm.R1, next))
 
 	a.innerECN(asm.R1)
-	a.load(asm.R0, outer.plus(atIP+ipTOS), asm.Byte)
-	a.emit(asm.And.Imm(asm.R0, ecnBits), asm.JNE.Reg(asm.R0, asm.R1, next))
+	a.Load(asm.R0, outer.Plus(atIP+ipTOS), asm.Byte)
+	a.Emit(asm.And.Imm(asm.R0, ecnBits), asm.JNE.Reg(asm.R0, asm.R1, next))
 }
 
 // needRouteHeader jumps unless the packet has arrived like the one that the host accepted.
 func (a *assembler) needRouteHeader(otherwise string) {
-	header := route.plus(routeHeader)
-	a.same(route.plus(routeNIC), skbIfindex, 4, otherwise)
-	a.same(header, outer, linkBytes, otherwise)
-	a.sameBits(header.plus(atIP), outer.plus(atIP), ipv4.dscp, otherwise)
-	a.same(header.plus(ipv4.ttl), outer.plus(ipv4.ttl), 1, otherwise)
-	a.same(header.plus(ipv4.key), outer.plus(ipv4.key), ipv4.keyBytes(), otherwise)
-	a.same(header.plus(atVXLAN), outer.plus(atVXLAN), 8, otherwise)
+	header := route.Plus(routeHeader)
+	a.Same(route.Plus(routeNIC), skbIfindex, 4, otherwise)
+	a.Same(header, outer, linkBytes, otherwise)
+	a.sameBits(header.Plus(atIP), outer.Plus(atIP), ipv4.dscp, otherwise)
+	a.Same(header.Plus(ipv4.ttl), outer.Plus(ipv4.ttl), 1, otherwise)
+	a.Same(header.Plus(ipv4.key), outer.Plus(ipv4.key), ipv4.keyBytes(), otherwise)
+	a.Same(header.Plus(atVXLAN), outer.Plus(atVXLAN), 8, otherwise)
 }
 
 // strip removes the outer headers. The helper also voids a NIC's verdict on the checksums, so the workload checks its

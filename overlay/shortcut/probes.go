@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/bpfasm"
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 )
@@ -130,7 +131,7 @@ func (k *kernel) sendProbe(own, far *block) {
 	header = append(header, own.prefix.Addr().AsSlice()...)
 	header = append(header, far.prefix.Addr().AsSlice()...)
 
-	to := &unix.SockaddrLinklayer{Protocol: bigEndian(v.etherType), Ifindex: int(far.Tunnel),
+	to := &unix.SockaddrLinklayer{Protocol: uint16(bpfasm.OnWire(v.etherType)), Ifindex: int(far.Tunnel),
 		Halen: uint8(len(far.MAC))}
 	copy(to.Addr[:], far.MAC[:])
 	_ = unix.Sendto(k.socket, header, 0, to) // the program has counted it, unless the tunnel is down for all packets

@@ -60,7 +60,7 @@ var theirs = map[string][]string{
 	"github.com/google/nftables":         {"lb/nft", "lb/hostfw", "internal/lab"},
 	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/bgp/table", "lb/flowcache", "internal/upgrade/format1", "internal/base/rtnl", "internal/base/hostaddr", "internal/paths"},
 	"golang.zx2c4.com/wireguard":         {"overlay/wireguard"},
-	"github.com/cilium/ebpf":             {"lb/flowcache", "overlay/shortcut"},
+	"github.com/cilium/ebpf":             {"internal/base/bpfasm", "lb/flowcache", "overlay/shortcut"},
 	"github.com/vishvananda/netns":       {}, // internal/base/netns is the way into a namespace
 	"github.com/mdlayher/arp":            {"internal/base/arp"},
 	"github.com/hashicorp/memberlist":    {"gossip"},
