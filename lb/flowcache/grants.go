@@ -3,14 +3,11 @@ package flowcache
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"log/slog"
-	"os"
 	"sync"
 	"time"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/ringbuf"
 
 	"nodenet/lb/flowcache/window"
 )
@@ -24,6 +21,9 @@ import (
 const (
 	// sweepLifetimes is the time between sweeps. An entry that was not renewed for so long is idle.
 	sweepLifetimes = 5
+	// stalledSweeps is for how many an idle connection with unacknowledged data keeps its entries. Segments of the
+	// daemon would restart conntrack's count of its retransmissions.
+	stalledSweeps = 30
 	// growWithin: a connection that uses half of its lead in less time gets a larger one.
 	growWithin = time.Second
 	// teardownTime is how long the kernel may take to release the connections of a replaced flowtable.
@@ -44,17 +44,23 @@ type grant struct {
 	written time.Time
 }
 
+// sighting is what a sweep knows of an entry.
+type sighting struct {
+	expiry uint64
+	idle   int // sweeps since its connection was last renewed
+}
+
 // keeper writes grants, and deletes idle entries. It is safe for concurrent use.
 type keeper struct {
 	log      *slog.Logger
 	maps     map[string]*ebpf.Map
-	requests *ringbuf.Reader
+	requests *requests
 
-	mu       sync.Mutex
-	windows  *window.Table // nil after close
-	grants   map[flow]grant
-	expiries map[flow]uint64 // of all entries, at the last sweep
-	revoked  time.Time
+	mu      sync.Mutex
+	windows *window.Table // nil after close
+	grants  map[flow]grant
+	swept   map[flow]sighting // all entries, at the last sweep
+	revoked time.Time
 }
 
 func openKeeper(log *slog.Logger, maps map[string]*ebpf.Map) (*keeper, error) {
@@ -62,10 +68,10 @@ func openKeeper(log *slog.Logger, maps map[string]*ebpf.Map) (*keeper, error) {
 	if err != nil {
 		return nil, err
 	}
-	requests, err := ringbuf.NewReader(maps[requestsMap])
+	requests, err := openRequests(maps[requestsMap])
 	if err != nil {
 		windows.Close()
-		return nil, fmt.Errorf("read requests for grants: %w", err)
+		return nil, err
 	}
 	return &keeper{log: log, maps: maps, requests: requests, windows: windows, grants: map[flow]grant{}}, nil
 }
@@ -73,29 +79,12 @@ func openKeeper(log *slog.Logger, maps map[string]*ebpf.Map) (*keeper, error) {
 // run works until close.
 func (k *keeper) run(sweepEvery time.Duration) {
 	for {
-		next := time.Now().Add(sweepEvery)
-		k.requests.SetDeadline(next)
-		for time.Now().Before(next) {
-			if err := k.serve(); errors.Is(err, os.ErrClosed) {
-				return
-			}
+		err := k.requests.serve(time.Now().Add(sweepEvery), func(f flow) { k.locked(func() { k.answer(f) }) })
+		if err != nil {
+			return
 		}
 		k.locked(func() { k.sweep(false) })
 	}
-}
-
-// serve waits for one request, and answers it.
-func (k *keeper) serve() error {
-	request, err := k.requests.Read()
-	if err != nil {
-		return err
-	}
-	for _, of := range tcpKinds {
-		if len(request.RawSample) == int(of.keyBytes()) {
-			k.locked(func() { k.answer(flow{of, string(request.RawSample)}) })
-		}
-	}
-	return nil
 }
 
 func (k *keeper) locked(f func()) {
@@ -108,7 +97,7 @@ func (k *keeper) locked(f func()) {
 
 // close returns all connections to conntrack. No device may have the programs any more.
 func (k *keeper) close() {
-	_ = k.requests.Close() // it has only descriptors
+	k.requests.close()
 	k.locked(func() {
 		k.sweep(true)
 		k.windows.Close()
@@ -220,42 +209,57 @@ func (k *keeper) sweep(all bool) {
 	}
 	renewed := func(f flow) bool {
 		r, exists := records[f]
-		return exists && r.expiry() != k.expiries[f]
+		return exists && r.expiry() != k.swept[f].expiry
 	}
-	expiries := make(map[flow]uint64, len(records))
+	kept := make(map[flow]sighting, len(records))
 	for f, r := range records {
+		seen := sighting{expiry: r.expiry()}
+		if !renewed(f) && !renewed(r.reverse()) {
+			seen.idle = k.swept[f].idle + 1
+		}
 		g, decided := k.grants[f]
-		refused := decided && g.lead == 0
-		if all || refused || !renewed(f) && !renewed(r.reverse()) {
-			k.release(r)
-		} else {
-			expiries[f] = r.expiry()
+		other, paired := records[r.reverse()]
+		stalled := paired && (k.awaitsAck(r, other) || k.awaitsAck(other, r))
+		switch {
+		case all, decided && g.lead == 0, seen.idle > 0 && !stalled:
+			k.release(r, k.windows.Repeat)
+		case seen.idle >= stalledSweeps:
+			k.release(r, k.windows.Stall)
+		default:
+			kept[f] = seen
 		}
 	}
-	k.expiries = expiries
+	k.swept = kept
 	for f := range k.grants {
-		if _, stays := expiries[f]; !stays {
+		if _, stays := kept[f]; !stays {
 			k.deleteGrant(f)
 		}
 	}
 }
 
-// release deletes an entry, and shows conntrack what it has missed. It does that first too, so that the programs
-// handle a reset until conntrack can.
-func (k *keeper) release(r record) {
-	k.repeat(r)
-	last := record{flow: r.flow, value: make([]byte, len(r.value))}
-	err := k.maps[r.kind.local(entriesMap)].LookupAndDelete([]byte(r.key), last.value)
-	if err == nil && r.kind.transport == tcp && last.sender() != r.sender() {
-		k.repeat(last)
+// awaitsAck reports whether a direction has sent data within its grant that the other has not acknowledged.
+func (k *keeper) awaitsAck(r, other record) bool {
+	lead := k.grants[r.flow].lead
+	if lead == 0 {
+		return false
 	}
+	outstanding := r.sender().End - other.sender().Ack
+	return outstanding > 0 && outstanding <= lead
 }
 
-func (k *keeper) repeat(r record) {
-	if !r.skipped() {
-		return
+// release deletes an entry, and shows conntrack what it has missed. It does that first too, so that the programs
+// handle a reset until conntrack can.
+func (k *keeper) release(r record, show func(window.Sender) error) {
+	var err error
+	if r.kind.transport == tcp && (r.skipped() || k.swept[r.flow].idle > 0) {
+		err = show(r.sender())
 	}
-	if err := k.windows.Repeat(r.sender()); err != nil {
+	last := record{flow: r.flow, value: make([]byte, len(r.value))}
+	deleted := k.maps[r.kind.local(entriesMap)].LookupAndDelete([]byte(r.key), last.value) == nil
+	if deleted && last.skipped() && last.sender() != r.sender() {
+		err = k.windows.Repeat(last.sender())
+	}
+	if err != nil {
 		k.log.Debug("flow cache: conntrack has missed a connection's last segment", "from", r.sender().From, "err", err)
 	}
 }

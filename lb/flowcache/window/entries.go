@@ -2,10 +2,10 @@ package window
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
+	"os"
+	"syscall"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -35,53 +35,82 @@ type entry struct {
 }
 
 // entries reads and changes them by ctnetlink. Either direction names a connection.
-type entries struct{ socket *nl.NetlinkSocket }
+//
+// The kernel handles a request before the call that sends it returns. So there is nothing to wait for, and a change
+// needs no acknowledgement. The netlink library would make three times as many system calls.
+type entries struct {
+	socket int
+	buffer []byte
+}
 
 func openEntries() (entries, error) {
-	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
+	socket, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return entries{}, fmt.Errorf("open conntrack: %w", err)
 	}
-	return entries{socket}, nil
+	return entries{socket: socket, buffer: make([]byte, os.Getpagesize())}, nil
 }
 
-func (es entries) close() { es.socket.Close() }
+func (es entries) close() { _ = unix.Close(es.socket) }
 
-func (es entries) get(from, to netip.AddrPort) (e entry, tracked bool, _ error) {
-	msgs, err := es.execute(nl.IPCTNL_MSG_CT_GET, from, to)
-	if err != nil || len(msgs) == 0 {
+// get reads an entry, and then sends some changes. It also returns the errors of earlier changes.
+func (es entries) get(from, to netip.AddrPort, changes ...byte) (e entry, tracked bool, _ error) {
+	query := request(nl.IPCTNL_MSG_CT_GET, from, to)
+	if err := es.send(append(query.Serialize(), changes...)); err != nil {
 		return entry{}, false, err
 	}
-	return parseEntry(msgs[0]), true, nil
+	for {
+		n, err := unix.Read(es.socket, es.buffer)
+		if err != nil {
+			return entry{}, false, fmt.Errorf("read from conntrack: %w", err)
+		}
+		msgs, err := syscall.ParseNetlinkMessage(es.buffer[:n])
+		if err != nil {
+			return entry{}, false, fmt.Errorf("parse conntrack's response: %w", err)
+		}
+		for _, m := range msgs {
+			var failure unix.Errno
+			if m.Header.Type == unix.NLMSG_ERROR {
+				failure = unix.Errno(-int32(binary.NativeEndian.Uint32(m.Data)))
+			}
+			switch {
+			case failure != 0 && failure != unix.ENOENT:
+				return entry{}, false, fmt.Errorf("ask conntrack: %w", failure)
+			case m.Header.Seq != query.Seq: // of an earlier request
+			case failure == unix.ENOENT:
+				return entry{}, false, nil
+			default:
+				return parseEntry(m.Data), true, nil
+			}
+		}
+	}
 }
 
-// change sets the flags under a mask in both directions, and gives them the largest scale.
-func (es entries) change(from, to netip.AddrPort, flags, mask uint8) error {
+func (es entries) send(requests []byte) error {
+	if _, err := unix.Write(es.socket, requests); err != nil {
+		return fmt.Errorf("write to conntrack: %w", err)
+	}
+	return nil
+}
+
+// change returns the request that sets the flags under a mask in both directions, and gives them the largest scale.
+func change(from, to netip.AddrPort, flags, mask uint8) []byte {
 	info := nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_PROTOINFO, nil)
 	tcp := info.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_PROTOINFO_TCP, nil)
 	tcp.AddRtAttr(nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, []byte{flags, mask})
 	tcp.AddRtAttr(nl.CTA_PROTOINFO_TCP_FLAGS_REPLY, []byte{flags, mask})
 	tcp.AddRtAttr(nl.CTA_PROTOINFO_TCP_WSCALE_ORIGINAL, []byte{largestScale})
 	tcp.AddRtAttr(nl.CTA_PROTOINFO_TCP_WSCALE_REPLY, []byte{largestScale})
-	_, err := es.execute(nl.IPCTNL_MSG_CT_NEW, from, to, info) // creates none, without NLM_F_CREATE
-	return err
+	req := request(nl.IPCTNL_MSG_CT_NEW, from, to) // creates none, without NLM_F_CREATE
+	req.AddData(info)
+	return req.Serialize()
 }
 
-// execute returns no message and no error if the connection is not tracked.
-func (es entries) execute(operation int, from, to netip.AddrPort, more ...*nl.RtAttr) ([][]byte, error) {
-	// A response claims to be one of several (NLM_F_MULTI), so only the acknowledgement ends it.
-	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|operation, unix.NLM_F_ACK)
-	req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: es.socket}}
+func request(operation int, from, to netip.AddrPort) *nl.NetlinkRequest {
+	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|operation, 0)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: uint8(rtnl.FamilyOf(from.Addr())), Version: nl.NFNETLINK_V0})
 	req.AddData(rtnl.TCPTuple(nl.CTA_TUPLE_ORIG, from, to))
-	for _, attr := range more {
-		req.AddData(attr)
-	}
-	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("ask conntrack: %w", err)
-	}
-	return msgs, nil
+	return req
 }
 
 func parseEntry(msg []byte) (e entry) {

@@ -17,7 +17,6 @@ package window
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 
 	"github.com/vishvananda/netlink/nl"
@@ -99,23 +98,27 @@ func (t *Table) Advance(l Lead) ([2]Sender, error) {
 	}
 
 	// The next segment within the window sets highestAckSet again, which shows that conntrack is in step.
-	if err := t.entries.change(l.From, l.To, scaled, scaled|highestAckSet); err != nil {
+	if err := t.entries.send(change(l.From, l.To, scaled, scaled|highestAckSet)); err != nil {
 		return none, err
 	}
 	ends, err := l.Read()
 	if err == nil {
 		err = t.sendLead(ends, l.Bytes)
 	}
-	if err == nil {
-		err = t.verify(l, ends)
-	}
 
 	// The lead looks like data that nobody has acknowledged. The last segment restores the timeout.
-	restored := t.entries.change(l.From, l.To, e.inBoth&highestAckSet, e.inBoth&highestAckSet|unacknowledged)
-	if err == nil || errors.Is(err, ErrMoved) {
-		restored = errors.Join(restored, t.segments.send(ends[1], ends[0].Ack, windowFor(l.Bytes)))
+	former := e.inBoth & highestAckSet
+	e, _, restored := t.entries.get(l.From, l.To, change(l.From, l.To, former, former|unacknowledged)...)
+	if err := errors.Join(err, restored); err != nil {
+		return none, err
 	}
-	return ends, errors.Join(err, restored)
+	if e.inBoth&highestAckSet == 0 {
+		return none, ErrOutOfStep
+	}
+	if err := t.segments.send(ends[1], ends[0].Ack, windowFor(l.Bytes)); err != nil {
+		return none, err
+	}
+	return ends, checkDistance(l, ends)
 }
 
 // sendLead lets each end offer a window, and then fill that of the other.
@@ -133,15 +136,8 @@ func (t *Table) sendLead(ends [2]Sender, lead uint32) error {
 
 func windowFor(lead uint32) uint16 { return uint16(lead>>largestScale + 1) }
 
-// verify fails unless conntrack has accepted the segments of sendLead.
-func (t *Table) verify(l Lead, sent [2]Sender) error {
-	e, _, err := t.entries.get(l.From, l.To)
-	if err != nil {
-		return err
-	}
-	if e.inBoth&highestAckSet == 0 {
-		return ErrOutOfStep
-	}
+// checkDistance fails if the segments of sendLead may have been too late for conntrack.
+func checkDistance(l Lead, sent [2]Sender) error {
 	now, err := l.Read()
 	if err != nil {
 		return err
@@ -164,10 +160,16 @@ const stalledTimeout = 300
 func (t *Table) Repeat(s Sender) error {
 	e, _, err := t.entries.get(s.From, s.To)
 	if err != nil {
-		return fmt.Errorf("repeat a segment: %w", err)
+		return err
 	}
 	if e.state != nl.TCP_CONNTRACK_ESTABLISHED || e.timeout <= stalledTimeout {
 		return nil
 	}
 	return t.segments.send(s, s.End, s.Window)
+}
+
+// Stall gives a connection the short timeout of unacknowledged data until its next segment, by a closed window.
+func (t *Table) Stall(s Sender) error {
+	s.Window = 0
+	return t.Repeat(s)
 }

@@ -317,7 +317,11 @@ func (s *script) forget(_ side, dice *rand.Rand) func() {
 		s.deleteEntry(p.nodes[at], netip.AddrPortFrom(p.client.addr, s.port))
 	}
 	s.sound = false
-	return nil
+	if s.paths[0].to.Port() == serverPort {
+		return nil
+	}
+	// If the server came first, the client's next packet would get another port, and the server would reset that.
+	return func() { s.exchange(client) }
 }
 
 func (s *script) stream(by side, _ *rand.Rand) func() {
