@@ -353,4 +353,5 @@ func (c *Cache) detach(index int) {
 		l.Close()
 	}
 	delete(c.links, index)
+	c.kernel.Load().keeper.noteDetached(index)
 }

@@ -16,14 +16,13 @@ import (
 // ahead. So a late or dead daemon slows connections down, and harms none.
 //
 //	learn ── request ──► keeper ── window.Advance ──► grant ──► learn confirms the entry
-//	                        └─ idle entry: window.Repeat, delete
+//	                        └─ idle entry: window.Restore, delete
 
 const (
 	// sweepLifetimes is the time between sweeps. An entry that was not renewed for so long is idle.
 	sweepLifetimes = 5
-	// stalledSweeps is for how many an idle connection with unacknowledged data keeps its entries. Segments of the
-	// daemon would restart conntrack's count of its retransmissions.
-	stalledSweeps = 30
+	// tries is how often the keeper works on a window while its connection moves.
+	tries = 3
 	// growWithin: a connection that uses half of its lead in less time gets a larger one.
 	growWithin = time.Second
 	// teardownTime is how long the kernel may take to release the connections of a replaced flowtable.
@@ -44,23 +43,18 @@ type grant struct {
 	written time.Time
 }
 
-// sighting is what a sweep knows of an entry.
-type sighting struct {
-	expiry uint64
-	idle   int // sweeps since its connection was last renewed
-}
-
 // keeper writes grants, and deletes idle entries. It is safe for concurrent use.
 type keeper struct {
 	log      *slog.Logger
 	maps     map[string]*ebpf.Map
 	requests *requests
 
-	mu      sync.Mutex
-	windows *window.Table // nil after close
-	grants  map[flow]grant
-	swept   map[flow]sighting // all entries, at the last sweep
-	revoked time.Time
+	mu       sync.Mutex
+	windows  *window.Table // nil after close
+	grants   map[flow]grant
+	expiries map[flow]uint64 // of all entries, at the last sweep
+	detached map[int]bool    // the interfaces that have lost their programs since then
+	revoked  time.Time
 }
 
 func openKeeper(log *slog.Logger, maps map[string]*ebpf.Map) (*keeper, error) {
@@ -73,7 +67,8 @@ func openKeeper(log *slog.Logger, maps map[string]*ebpf.Map) (*keeper, error) {
 		windows.Close()
 		return nil, err
 	}
-	return &keeper{log: log, maps: maps, requests: requests, windows: windows, grants: map[flow]grant{}}, nil
+	return &keeper{log: log, maps: maps, requests: requests, windows: windows, grants: map[flow]grant{},
+		detached: map[int]bool{}}, nil
 }
 
 // run works until close.
@@ -83,7 +78,7 @@ func (k *keeper) run(sweepEvery time.Duration) {
 		if err != nil {
 			return
 		}
-		k.locked(func() { k.sweep(false) })
+		k.locked(k.sweep)
 	}
 }
 
@@ -99,7 +94,7 @@ func (k *keeper) locked(f func()) {
 func (k *keeper) close() {
 	k.requests.close()
 	k.locked(func() {
-		k.sweep(true)
+		k.sweep()
 		k.windows.Close()
 		k.windows = nil
 	})
@@ -150,17 +145,7 @@ func (k *keeper) answer(f flow) {
 // advance prepares conntrack for a connection.
 func (k *keeper) advance(pair [2]record, lead, earlier uint32) (ends [2]window.Sender, err error) {
 	first := pair[0].sender()
-	read := func() ([2]window.Sender, error) {
-		now, err := k.readPair(pair[0].flow)
-		if err != nil {
-			return [2]window.Sender{}, err
-		}
-		if now[0].id() != pair[0].id() || now[1].id() != pair[1].id() {
-			return [2]window.Sender{}, errors.New("the connection has ended")
-		}
-		return [2]window.Sender{now[0].sender(), now[1].sender()}, nil
-	}
-	const tries = 3
+	read := k.reader(pair)
 	for range tries {
 		ends, err = k.windows.Advance(window.Lead{From: first.From, To: first.To, Bytes: lead, Earlier: earlier, Read: read})
 		if !errors.Is(err, window.ErrMoved) {
@@ -171,6 +156,20 @@ func (k *keeper) advance(pair [2]record, lead, earlier uint32) (ends [2]window.S
 		return read() // conntrack starts afresh when the flowtable releases it
 	}
 	return ends, err
+}
+
+// reader returns a function that reads both directions of a connection anew.
+func (k *keeper) reader(pair [2]record) func() ([2]window.Sender, error) {
+	return func() ([2]window.Sender, error) {
+		now, err := k.readPair(pair[0].flow)
+		if err != nil {
+			return [2]window.Sender{}, err
+		}
+		if now[0].id() != pair[0].id() || now[1].id() != pair[1].id() {
+			return [2]window.Sender{}, errors.New("the connection has ended")
+		}
+		return [2]window.Sender{now[0].sender(), now[1].sender()}, nil
+	}
 }
 
 // write stores the grant of one direction. It counts from what each end has got acknowledged.
@@ -198,68 +197,4 @@ func (k *keeper) readPair(f flow) (pair [2]record, err error) {
 	}
 	pair[1], err = readRecord(k.maps, pair[0].reverse())
 	return pair, err
-}
-
-// sweep deletes the entries of idle connections, or all. It also deletes those that were refused, so they ask again.
-func (k *keeper) sweep(all bool) {
-	records, err := listRecords(k.maps)
-	if err != nil {
-		k.log.Debug("flow cache: entries not listed", "err", err)
-		return
-	}
-	renewed := func(f flow) bool {
-		r, exists := records[f]
-		return exists && r.expiry() != k.swept[f].expiry
-	}
-	kept := make(map[flow]sighting, len(records))
-	for f, r := range records {
-		seen := sighting{expiry: r.expiry()}
-		if !renewed(f) && !renewed(r.reverse()) {
-			seen.idle = k.swept[f].idle + 1
-		}
-		g, decided := k.grants[f]
-		other, paired := records[r.reverse()]
-		stalled := paired && (k.awaitsAck(r, other) || k.awaitsAck(other, r))
-		switch {
-		case all, decided && g.lead == 0, seen.idle > 0 && !stalled:
-			k.release(r, k.windows.Repeat)
-		case seen.idle >= stalledSweeps:
-			k.release(r, k.windows.Stall)
-		default:
-			kept[f] = seen
-		}
-	}
-	k.swept = kept
-	for f := range k.grants {
-		if _, stays := kept[f]; !stays {
-			k.deleteGrant(f)
-		}
-	}
-}
-
-// awaitsAck reports whether a direction has sent data within its grant that the other has not acknowledged.
-func (k *keeper) awaitsAck(r, other record) bool {
-	lead := k.grants[r.flow].lead
-	if lead == 0 {
-		return false
-	}
-	outstanding := r.sender().End - other.sender().Ack
-	return outstanding > 0 && outstanding <= lead
-}
-
-// release deletes an entry, and shows conntrack what it has missed. It does that first too, so that the programs
-// handle a reset until conntrack can.
-func (k *keeper) release(r record, show func(window.Sender) error) {
-	var err error
-	if r.kind.transport == tcp && (r.skipped() || k.swept[r.flow].idle > 0) {
-		err = show(r.sender())
-	}
-	last := record{flow: r.flow, value: make([]byte, len(r.value))}
-	deleted := k.maps[r.kind.local(entriesMap)].LookupAndDelete([]byte(r.key), last.value) == nil
-	if deleted && last.skipped() && last.sender() != r.sender() {
-		err = k.windows.Repeat(last.sender())
-	}
-	if err != nil {
-		k.log.Debug("flow cache: conntrack has missed a connection's last segment", "from", r.sender().From, "err", err)
-	}
 }

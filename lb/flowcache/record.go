@@ -48,6 +48,9 @@ func listRecords(maps map[string]*ebpf.Map) (map[flow]record, error) {
 
 func (r record) expiry() uint64 { return binary.NativeEndian.Uint64(r.value[atExpiry:]) }
 
+// inbound returns the index of the interface by which its packets arrive.
+func (r record) inbound() int { return int(binary.NativeEndian.Uint32(r.value[entryIn:])) }
+
 // reverse returns the other direction of its connection.
 func (r record) reverse() flow {
 	n := r.kind.addrBytes()
@@ -62,6 +65,9 @@ func (r record) id() uint32 { return binary.NativeEndian.Uint32(r.progress(progr
 
 // skipped reports whether conntrack has missed the last segment of a TCP connection's direction.
 func (r record) skipped() bool { return r.kind.transport == tcp && r.progress(progressSkipped)[0] != 0 }
+
+// granted reports whether conntrack may have missed any.
+func (r record) granted() bool { return r.kind.transport == tcp && r.progress(progressGranted)[0] != 0 }
 
 func (r record) sender() window.Sender {
 	n := r.kind.addrBytes()

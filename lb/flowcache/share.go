@@ -19,9 +19,9 @@ const (
 )
 
 var slowReasons = [fast]string{
-	otherProtocol: "neither TCP nor UDP",
+	otherProtocol: "fragments, or neither TCP nor UDP",
 	brief:         "short or quiet connections",
-	byRules:       "marked, or to interfaces without the cache",
+	byRules:       "marked, needed by a rule, or on interfaces without the cache",
 }
 
 // tally counts packets by their outcome.

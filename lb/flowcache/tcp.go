@@ -111,6 +111,7 @@ func (a *assembler) needGrant(otherwise string) {
 	a.ask()
 	a.Jump(limited)
 	a.Label(fresh)
+	a.Set(a.progress(regRecord, progressAsked), 0, asm.Word)
 	a.Copy(entry.Plus(entryEndLimit), grant.Plus(grantRenewAt), 4) // the segment beyond it will ask
 	a.Label(limited)
 	a.ifBefore(entry.Plus(entryEndLimit), end, otherwise)

@@ -161,5 +161,6 @@ func (u *underlay) close(k *kernel) {
 	for _, l := range u.links {
 		_ = l.Close() // the descriptor goes in any case
 	}
+	k.keeper.noteDetached(u.index)
 	*u = underlay{}
 }

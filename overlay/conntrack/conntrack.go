@@ -248,11 +248,11 @@ func dump(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c Con
 		for typ, tuple := range rtnl.Attributes(msg[nfgenLen:]) {
 			switch typ {
 			case nl.CTA_TUPLE_ORIG:
-				if c.Proto, c.Src, c.Dest = parseTuple(tuple); proto != 0 && c.Proto != proto {
+				if c.Proto, c.Src, c.Dest = rtnl.ParseTuple(tuple); proto != 0 && c.Proto != proto {
 					return true
 				}
 			case nl.CTA_TUPLE_REPLY:
-				_, c.Target, c.Peer = parseTuple(tuple)
+				_, c.Target, c.Peer = rtnl.ParseTuple(tuple)
 			case nl.CTA_MARK:
 				c.Mark = binary.BigEndian.Uint32(tuple)
 			}
@@ -292,29 +292,6 @@ func flowFilter(proto uint8, to netip.AddrPort) []*nl.RtAttr {
 	filter := nl.NewRtAttr(unix.NLA_F_NESTED|ctaFilter, nil)
 	filter.AddRtAttr(origFlags, binary.NativeEndian.AppendUint32(nil, flags))
 	return []*nl.RtAttr{filter, tuple}
-}
-
-// parseTuple reads one direction of a flow.
-func parseTuple(b []byte) (proto uint8, src, dst netip.AddrPort) {
-	var addrs [2]netip.Addr // source, destination
-	var ports [2]uint16
-	for typ, part := range rtnl.Attributes(b) {
-		for attr, v := range rtnl.Attributes(part) {
-			to := 0
-			switch {
-			case typ == nl.CTA_TUPLE_IP:
-				if attr == nl.CTA_IP_V4_DST || attr == nl.CTA_IP_V6_DST {
-					to = 1
-				}
-				addrs[to], _ = netip.AddrFromSlice(v)
-			case typ == nl.CTA_TUPLE_PROTO && attr == nl.CTA_PROTO_NUM && len(v) == 1:
-				proto = v[0]
-			case typ == nl.CTA_TUPLE_PROTO && (attr == nl.CTA_PROTO_SRC_PORT || attr == nl.CTA_PROTO_DST_PORT) && len(v) == 2:
-				ports[attr-nl.CTA_PROTO_SRC_PORT] = binary.BigEndian.Uint16(v)
-			}
-		}
-	}
-	return proto, netip.AddrPortFrom(addrs[0].Unmap(), ports[0]), netip.AddrPortFrom(addrs[1].Unmap(), ports[1])
 }
 
 // States in which a flow is over and only remembered, by the attribute of its protocol

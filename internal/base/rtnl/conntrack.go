@@ -1,6 +1,7 @@
 package rtnl
 
 import (
+	"encoding/binary"
 	"net/netip"
 
 	"github.com/vishvananda/netlink/nl"
@@ -22,4 +23,27 @@ func TCPTuple(direction int, from, to netip.AddrPort) *nl.RtAttr {
 	ports.AddRtAttr(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(from.Port()))
 	ports.AddRtAttr(nl.CTA_PROTO_DST_PORT, nl.BEUint16Attr(to.Port()))
 	return tuple
+}
+
+// ParseTuple reads one direction of a flow.
+func ParseTuple(b []byte) (proto uint8, src, dst netip.AddrPort) {
+	var addrs [2]netip.Addr // source, destination
+	var ports [2]uint16
+	for typ, part := range Attributes(b) {
+		for attr, v := range Attributes(part) {
+			to := 0
+			switch {
+			case typ == nl.CTA_TUPLE_IP:
+				if attr == nl.CTA_IP_V4_DST || attr == nl.CTA_IP_V6_DST {
+					to = 1
+				}
+				addrs[to], _ = netip.AddrFromSlice(v)
+			case typ == nl.CTA_TUPLE_PROTO && attr == nl.CTA_PROTO_NUM && len(v) == 1:
+				proto = v[0]
+			case typ == nl.CTA_TUPLE_PROTO && (attr == nl.CTA_PROTO_SRC_PORT || attr == nl.CTA_PROTO_DST_PORT) && len(v) == 2:
+				ports[attr-nl.CTA_PROTO_SRC_PORT] = binary.BigEndian.Uint16(v)
+			}
+		}
+	}
+	return proto, netip.AddrPortFrom(addrs[0].Unmap(), ports[0]), netip.AddrPortFrom(addrs[1].Unmap(), ports[1])
 }

@@ -32,6 +32,7 @@ type entry struct {
 	inBoth    uint8  // the flags that both directions have
 	timeout   uint32 // seconds that are left
 	offloaded bool
+	client    netip.AddrPort // the source of its first packet
 }
 
 // entries reads and changes them by ctnetlink. Either direction names a connection.
@@ -116,6 +117,8 @@ func request(operation int, from, to netip.AddrPort) *nl.NetlinkRequest {
 func parseEntry(msg []byte) (e entry) {
 	for typ, value := range rtnl.Attributes(msg[nfgenLen:]) {
 		switch typ {
+		case nl.CTA_TUPLE_ORIG:
+			_, e.client, _ = rtnl.ParseTuple(value)
 		case nl.CTA_TIMEOUT:
 			e.timeout = binary.BigEndian.Uint32(value)
 		case nl.CTA_STATUS:

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -47,18 +48,37 @@ func (s segments) close() {
 	_ = unix.Close(s.ipv6)
 }
 
-// send shows conntrack an empty segment with the sender's acknowledgement. Conntrack checks no checksum of the host's
-// own packets, so the segment has none, and no receiver would accept it. It is routed like one to the loopback address.
+// Flags of TCP.
+const (
+	syn = 0x02
+	ack = 0x10
+)
+
+// send shows conntrack an empty segment with the sender's acknowledgement.
 func (s segments) send(from Sender, sequence uint32, window uint16) error {
-	const length, hops, ack = 20, 64, 0x10
+	return s.sendWith(ack, nil, from, sequence, window)
+}
+
+// sendSYN is send for a segment of the handshake. It offers selective acknowledgements and the largest scale.
+func (s segments) sendSYN(flags byte, from Sender, sequence uint32) error {
+	const sackPermitted, windowScale, padding = 4, 3, 1 // RFC 2018, RFC 7323
+	options := []byte{sackPermitted, 2, windowScale, 3, largestScale, padding, padding, padding}
+	return s.sendWith(flags, options, from, sequence, math.MaxUint16)
+}
+
+// sendWith leaves out the checksum. Conntrack checks none of the host's own packets, and no receiver would accept the
+// segment. It is routed like one to the loopback address.
+func (s segments) sendWith(flags byte, options []byte, from Sender, sequence uint32, window uint16) error {
+	const hops = 64
+	length := byte(20 + len(options))
 	tcp := binary.BigEndian.AppendUint16(nil, from.From.Port())
 	tcp = binary.BigEndian.AppendUint16(tcp, from.To.Port())
 	tcp = binary.BigEndian.AppendUint32(tcp, sequence)
 	tcp = binary.BigEndian.AppendUint32(tcp, from.Ack)
-	tcp = append(tcp, length/4<<4, ack)
+	tcp = append(tcp, length/4<<4, flags)
 	tcp = binary.BigEndian.AppendUint16(tcp, window)
 	tcp = append(tcp, 0, 0, 0, 0)
-	rest := slices.Concat(from.From.Addr().AsSlice(), from.To.Addr().AsSlice(), tcp)
+	rest := slices.Concat(from.From.Addr().AsSlice(), from.To.Addr().AsSlice(), tcp, options)
 
 	var err error
 	if from.From.Addr().Is4() {

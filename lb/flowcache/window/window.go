@@ -11,8 +11,8 @@
 //	─────┼──── may be skipped, or not ──────────────┼──── conntrack must get these, and is in step again ──►
 //
 // ctnetlink cannot set a window. Therefore empty segments in the name of both ends pass conntrack, and a rule drops
-// them right after it. The kernel alone sets states and timeouts, and an ACK reopens no entry. Nothing is left to do
-// if the process dies.
+// them right after it. The kernel alone sets states and timeouts, and an ACK reopens no entry. The connection stays
+// tracked if the process dies. When it is idle, Restore takes the lead back.
 package window
 
 import (
@@ -29,7 +29,7 @@ const (
 	MaxLead = 1<<30 - 1<<20
 )
 
-// Errors of Advance.
+// Errors of Advance and Restore.
 var (
 	ErrNotOpen   = errors.New("the connection is not established")
 	ErrOffloaded = errors.New("the connection is in a flowtable")
@@ -150,26 +150,4 @@ func checkDistance(l Lead, sent [2]Sender) error {
 		}
 	}
 	return nil
-}
-
-// stalledTimeout is the kernel's default for a connection with repeated segments or a closed window, in seconds.
-const stalledTimeout = 300
-
-// Repeat shows conntrack the last segment of a direction, which it has missed. It then accepts the right reset.
-// A stalled connection keeps its short timeout, and a closing one needs nothing.
-func (t *Table) Repeat(s Sender) error {
-	e, _, err := t.entries.get(s.From, s.To)
-	if err != nil {
-		return err
-	}
-	if e.state != nl.TCP_CONNTRACK_ESTABLISHED || e.timeout <= stalledTimeout {
-		return nil
-	}
-	return t.segments.send(s, s.End, s.Window)
-}
-
-// Stall gives a connection the short timeout of unacknowledged data until its next segment, by a closed window.
-func (t *Table) Stall(s Sender) error {
-	s.Window = 0
-	return t.Repeat(s)
 }

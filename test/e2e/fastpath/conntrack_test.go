@@ -23,6 +23,7 @@ var conntrackChecks = []check{
 	{"idle connections", (*cluster).idle},
 	{"long transfers", (*cluster).longTransfer},
 	{"a stray reset", (*cluster).strayReset},
+	{"a path that fails one way", (*cluster).oneWay},
 	{"a half-closed connection", (*cluster).halfClosed},
 	{"a flush", (*cluster).flush},
 	{"a killed daemon", (*cluster).killed},
@@ -141,6 +142,25 @@ func (c *cluster) strayReset() {
 	c.must(err)
 	_, err = quiet.Read([]byte{0})
 	c.must(err)
+	c.isKept(conn, 1, 2)
+}
+
+// oneWay: unacknowledged data shortens the timeout, also if both ends retransmit in turns.
+func (c *cluster) oneWay() {
+	const unacknowledged = 300
+	conn := c.cached(vip4)
+	defer conn.Reset()
+	c.server.Run("nft 'table inet deaf { chain c { type filter hook input priority 0; tcp dport 7 drop; }; }'")
+	for node := 1; node <= 2; node++ {
+		c.Eventually("the stalled connection is soon forgotten", patience, func() error {
+			if left := c.timeout(node, conn.Port); left > unacknowledged {
+				return fmt.Errorf("node%d keeps it for %d s", node, left)
+			}
+			return nil
+		})
+	}
+	c.server.Run("nft delete table inet deaf")
+	c.isFast(conn)
 	c.isKept(conn, 1, 2)
 }
 

@@ -44,6 +44,7 @@ var tcpEvents = map[string]event{
 	"forged reset":     (*script).forgeReset,
 	"FIN":              (*script).finish,
 	"loss":             (*script).lose,
+	"silence":          (*script).fallSilent,
 	"duplicates":       (*script).duplicate,
 	"reordering":       (*script).reorder,
 	"closed window":    (*script).closeWindow,
@@ -120,6 +121,10 @@ func (r *trial) round() {
 	}
 	for _, s := range r.scripts {
 		s.giveUp()
+	}
+	if r.unacknowledged {
+		time.Sleep(idleTime)
+		r.unacknowledged = false
 	}
 	r.compare("the round")
 }
@@ -254,6 +259,13 @@ func (s *script) lose(by side, dice *rand.Rand) func() {
 			s.play(by.other(), s.empty(by.other()))
 		}
 	}
+}
+
+// fallSilent leaves data unacknowledged, and nobody repeats it.
+func (s *script) fallSilent(by side, _ *rand.Rand) func() {
+	s.play(by, s.data(by))
+	s.unacknowledged = true
+	return nil
 }
 
 // duplicate repeats an acknowledgement, as after a gap, at once or after a pause. The connection goes on.

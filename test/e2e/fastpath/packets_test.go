@@ -122,7 +122,7 @@ func (c *cluster) status() {
 
 	pings := c.client.Start("ping -q -i 0.004 " + c.server.Addr)
 	defer pings.Kill()
-	c.Until("node2", "nodectl status", `\(0 % of packets fast.*; the rest mostly neither TCP nor UDP\)`)
+	c.Until("node2", "nodectl status", `\(0 % of packets fast.*; the rest mostly fragments, or neither TCP nor UDP\)`)
 }
 
 // needsChecksums: the switch drops tunnel packets without one, so fast_tunnel must leave them to the kernel.

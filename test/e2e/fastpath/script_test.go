@@ -133,6 +133,10 @@ func (s *script) deliver(half int, from side, sent []byte) (seen []string, arriv
 
 	for at, e := range []*end{p.client, p.server} {
 		for _, got := range s.receive(e, s.protocol) {
+			const offset, longest = 8, 6 << 4
+			if s.protocol == unix.IPPROTO_TCP && got.rest[offset] > longest {
+				continue // a node probes the backend, with the options of a real kernel
+			}
 			const urgent = 15 // the lower byte of the pointer
 			slow := s.protocol == unix.IPPROTO_TCP && got.rest[urgent] != 0
 			if slow {

@@ -59,7 +59,8 @@ type twins struct {
 	paths map[string][2]path // by name, then by half
 	loop  int                // a socket that is connected to itself
 
-	denying bool // a policy closes the servers in the cluster
+	unacknowledged bool // the nodes notice that only when the connection is idle
+	denying        bool // a policy closes the servers in the cluster
 }
 
 // The halves.

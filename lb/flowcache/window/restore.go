@@ -1,0 +1,77 @@
+package window
+
+import (
+	"errors"
+	"net/netip"
+
+	"github.com/vishvananda/netlink/nl"
+)
+
+// stalledTimeout is the kernel's default for a connection with repeated segments or a closed window, in seconds.
+const stalledTimeout = 300
+
+// Restore takes back the lead of an idle connection, so that conntrack notices unacknowledged data again. No segment
+// may bypass conntrack any more. read is as in Lead. After ErrMoved, conntrack may be out of step until the next call.
+//
+// A window moves only forward, but conntrack accepts a new one from a handshake on an established connection. It does
+// that only if no other segment comes between the SYN and the SYN+ACK. The state is checked between the two, so a
+// connection that has closed in the meantime stays closed.
+func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error)) error {
+	e, _, err := t.entries.get(from, to)
+	if err != nil || e.state != nl.TCP_CONNTRACK_ESTABLISHED {
+		return err
+	}
+	ends, err := read()
+	if err != nil {
+		return err
+	}
+	client, server := ends[0], ends[1]
+	if client.From != e.client {
+		client, server = server, client
+	}
+	if !fits(client, server) || !fits(server, client) {
+		return ErrOutOfStep
+	}
+
+	if err := t.segments.sendSYN(syn, client, server.Ack-1); err != nil {
+		return err
+	}
+	now, _, err := t.entries.get(from, to)
+	if err != nil || now.state != nl.TCP_CONNTRACK_ESTABLISHED {
+		return err
+	}
+	lastWindow := client.Window
+	if e.timeout <= stalledTimeout {
+		lastWindow = 0 // keeps the short timeout until the next segment
+	}
+	err = errors.Join(
+		t.segments.sendSYN(syn|ack, server, client.Ack-1),
+		t.segments.send(client, server.Ack, windowFor(server.End-client.Ack)),
+		t.segments.send(server, server.End, windowFor(client.End-server.Ack)),
+		t.segments.send(client, client.End, lastWindow))
+	if err != nil {
+		return err
+	}
+
+	after, err := read()
+	if err == nil && after != ends {
+		return ErrMoved
+	}
+	return err
+}
+
+// fits reports whether a sender's unacknowledged data is within a window. Otherwise a segment was forged, or the caller
+// has missed some.
+func fits(sender, receiver Sender) bool {
+	return sender.End-receiver.Ack <= min(MaxLead, max(uint32(receiver.Window)<<largestScale, MinLead))
+}
+
+// Repeat shows conntrack the last segment of a direction, which it has missed. It then accepts the right reset.
+// Unlike Restore, it suits a connection that still moves. A stalled one keeps its short timeout.
+func (t *Table) Repeat(s Sender) error {
+	e, _, err := t.entries.get(s.From, s.To)
+	if err != nil || e.state != nl.TCP_CONNTRACK_ESTABLISHED || e.timeout <= stalledTimeout {
+		return err
+	}
+	return t.segments.send(s, s.End, s.Window)
+}
