@@ -228,7 +228,7 @@ func (s *script) forgeReset(by side, dice *rand.Rand) func() {
 	if s.finished != nil { // conntrack believes any reset then
 		return nil
 	}
-	offsets := []int32{-20, -100, -1 << 30, 10}
+	offsets := []int32{-7, -101, -1 << 30, 10}
 	s.play(by, segment{flags: rst, seq: s.next[by] + uint32(offsets[dice.IntN(len(offsets))]), forged: true})
 	s.exchange(by)
 	return nil
@@ -263,6 +263,9 @@ func (s *script) lose(by side, dice *rand.Rand) func() {
 
 // fallSilent leaves data unacknowledged, and nobody repeats it.
 func (s *script) fallSilent(by side, _ *rand.Rand) func() {
+	if s.finished != nil { // the manual names this difference
+		return nil
+	}
 	s.play(by, s.data(by))
 	s.unacknowledged = true
 	return nil
