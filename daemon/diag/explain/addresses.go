@@ -34,7 +34,7 @@ func (in *inquiry) reachAll(ctx context.Context, addrs []netip.Addr) error {
 			if in.url != nil && b.proven != "" && !b.broken() {
 				b.request(ctx, b.destination)
 			}
-			if left[0].Is6() && b.failsAtOnce() && slices.ContainsFunc(branches, branch.worksByIPv4) {
+			if left[0].Is6() && b.failsAtOnce() && slices.ContainsFunc(branches, branch.connectsByIPv4) {
 				b.excuse()
 			}
 			branches = append(branches, b)
@@ -84,7 +84,8 @@ func (b branch) covers(a netip.Addr) bool {
 	return slices.Contains(b.direct(), netip.AddrPortFrom(a, b.Port))
 }
 
-func (b branch) worksByIPv4() bool { return b.front.Addr().Is4() && b.proven != "" && !b.broken() }
+// connectsByIPv4 ignores what fails after the handshake, such as a request: the client has chosen its address by then.
+func (b branch) connectsByIPv4() bool { return b.front.Addr().Is4() && b.proven != "" }
 
 // failsAtOnce reports whether no connection opened, and none kept the client waiting.
 func (b branch) failsAtOnce() bool {
