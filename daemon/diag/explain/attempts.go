@@ -212,7 +212,7 @@ func (a *attempt) open(ctx context.Context, p place, protocol string, to netip.A
 
 // finish ends the client's half of the connection, and waits for the server's data or its end.
 func (a *attempt) finish(ctx context.Context, c *net.TCPConn) {
-	defer hangUp(c)
+	defer c.Close()
 	_ = c.CloseWrite() // it fails after a reset, and so does the read
 	a.answered = receive(ctx, c) == nil
 }

@@ -62,7 +62,7 @@ func (in *inquiry) inspect(ctx context.Context, d destination, to netip.AddrPort
 			"a rate limit, or a server that restarts"))
 	}
 	c := conn.(*net.TCPConn)
-	defer hangUp(c)
+	defer c.Close()
 	size = segmentSize(c)
 
 	greeting, cancel := patiently(ctx, roundTime)
@@ -111,14 +111,6 @@ func resetsAtOnce(server string) api.Check {
 func awaitsACK(c *net.TCPConn) bool {
 	waiting := []uint8{unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_CLOSING, unix.BPF_TCP_LAST_ACK}
 	return slices.Contains(waiting, tcpInfo(c).State)
-}
-
-// hangUp closes a connection. One that is stuck is reset, or it would stay in the client's kernel for minutes.
-func hangUp(c *net.TCPConn) {
-	if info := tcpInfo(c); info.Backoff > 0 || awaitsACK(c) && info.Unacked == 0 {
-		_ = c.SetLinger(0) // it fails on a closed socket only
-	}
-	c.Close()
 }
 
 // tcpInfo returns the kernel's data of a connection; zero: not known.

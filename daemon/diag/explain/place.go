@@ -98,6 +98,8 @@ func (p place) dial(ctx context.Context, protocol string, from uint16, to netip.
 	return p.dialWith(ctx, &d, protocol, to)
 }
 
+// dialWith returns a socket whose Close resets a TCP connection. After a FIN alone, a server that never reads stays in
+// CLOSE-WAIT, and answers a later SYN from that port with a challenge ACK (RFC 5961 §4), which looks like packet loss.
 func (p place) dialWith(ctx context.Context, d *net.Dialer, protocol string, to netip.AddrPort) (c net.Conn, _ error) {
 	if !mayProbe(to.Addr()) {
 		return nil, errors.New("not tried, because the address is local to a host or a link")
@@ -105,6 +107,9 @@ func (p place) dialWith(ctx context.Context, d *net.Dialer, protocol string, to 
 	err := p.do(func() (err error) { c, err = d.DialContext(ctx, protocol, to.String()); return err })
 	if errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx)
+	}
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // it fails on a closed socket only
 	}
 	return c, err
 }

@@ -26,4 +26,7 @@ func TestSystemExplainFaultyServers(t *testing.T) {
 	// The request fails whatever the IP version, so the listener is not the cause.
 	s.Want(s.Fail("node1", "nodectl explain --from client https://web1:80/"),
 		`^tls +FAIL`, `^listener +warn .* only on 0\.0\.0\.0:80\n +fix: `)
+
+	// A later probe from the same port would need a retransmission.
+	s.Gone(scenario.Machine, inWeb+"ss -tn", "CLOSE-WAIT")
 }
