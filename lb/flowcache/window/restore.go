@@ -40,15 +40,20 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 	if err != nil || now.state != nl.TCP_CONNTRACK_ESTABLISHED {
 		return err
 	}
-	lastWindow := client.Window
+	// Conntrack accepts a reset that follows the last data without a gap, so its sender comes last.
+	last := client
+	if server.End != client.Ack {
+		last = server
+	}
 	if e.timeout <= stalledTimeout {
-		lastWindow = 0 // keeps the short timeout until the next segment
+		last.Window = 0 // keeps the short timeout until the next segment
 	}
 	err = errors.Join(
 		t.segments.sendSYN(syn|ack, server, client.Ack-1),
 		t.segments.send(client, server.Ack, windowFor(server.End-client.Ack)),
 		t.segments.send(server, server.End, windowFor(client.End-server.Ack)),
-		t.segments.send(client, client.End, lastWindow))
+		t.segments.send(client, client.End, client.Window),
+		t.segments.send(last, last.End, last.Window))
 	if err != nil {
 		return err
 	}
