@@ -218,6 +218,27 @@ func TestSummedByNIC(t *testing.T) {
 	}
 }
 
+// TestBurstAfterAPause: conntrack has the whole window again, so it follows a sender that fills it at once.
+func TestBurstAfterAPause(t *testing.T) {
+	h := newHost(t)
+	k := h.cache(time.Hour).kernel.Load().keeper
+	there, back := routed()
+	h.talk(there, back)
+	h.send(h.advanced(there)) // acknowledges all
+	k.locked(k.sweep)
+	k.locked(k.sweep)
+	if n := len(h.records()); n > 0 {
+		t.Fatalf("%d entries of an idle connection", n)
+	}
+
+	h.sent[true] += 1 << 20
+	h.talk(there, back)
+	h.block()
+	if h.send(there) == "" {
+		t.Error("the connection is not cached again")
+	}
+}
+
 func TestForget(t *testing.T) {
 	h := newHost(t)
 	c := h.cache(time.Hour)

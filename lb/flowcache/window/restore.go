@@ -50,8 +50,8 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 	}
 	err = errors.Join(
 		t.segments.sendSYN(syn|ack, server, client.Ack-1),
-		t.segments.send(client, server.Ack, windowFor(server.End-client.Ack)),
-		t.segments.send(server, server.End, windowFor(client.End-server.Ack)),
+		t.segments.send(client, server.Ack, offered(client, server)),
+		t.segments.send(server, server.End, offered(server, client)),
 		t.segments.send(client, client.End, client.Window),
 		t.segments.send(last, last.End, last.Window))
 	if err != nil {
@@ -64,6 +64,9 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 	}
 	return err
 }
+
+// offered returns a receiver's window. It has room for the unacknowledged data, even if it has closed since.
+func offered(receiver, sender Sender) uint16 { return max(receiver.Window, windowFor(sender.End-receiver.Ack)) }
 
 // fits reports whether a sender's unacknowledged data is within a window. Otherwise a segment was forged, or the caller
 // has missed some.

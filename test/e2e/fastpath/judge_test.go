@@ -198,6 +198,7 @@ func (s *script) connect(dice *rand.Rand) {
 	if s.open {
 		s.control(server, syn|ack)
 		s.play(client, s.empty(client))
+		s.play(server, s.empty(server)) // the first window with a scale
 	}
 }
 
@@ -316,7 +317,9 @@ func (s *script) transfer(by side, dice *rand.Rand) func() {
 		return nil
 	}
 	const step = 0xffff << windowScale / 2
-	s.exchange(by)
+	if s.lastWindowClosed[by.other()] {
+		s.exchange(by)
+	}
 	for range 1 << dice.IntN(9) * 3 {
 		s.next[by] += step
 		s.play(by, s.data(by))

@@ -46,9 +46,10 @@ type script struct {
 	port     uint16
 	history  []string
 
-	peer [2]netip.AddrPort // the client as the server saw it last, by half
-	next [2]uint32         // the next sequence number, by side
-	open bool
+	peer             [2]netip.AddrPort // the client as the server saw it last, by half
+	next             [2]uint32         // the next sequence number, by side
+	lastWindowClosed [2]bool           // by side
+	open             bool
 	// sound: the nodes have tracked the connection from its start, so it must get the cache.
 	sound bool
 	// finished is the side that has closed its direction.
@@ -88,6 +89,7 @@ func (s *script) play(from side, g segment) (arrived, fast bool) {
 	if s.stalled != nil {
 		return false, false
 	}
+	s.lastWindowClosed[from] = g.closed
 	var seen [2][]string
 	for _, half := range []int{slowHalf, cachedHalf} {
 		seen[half], arrived, fast = s.deliver(half, from, s.bytes(g))
