@@ -10,9 +10,11 @@ import (
 
 // TCPTuple returns the attribute by which ctnetlink names a direction of a connection, such as nl.CTA_TUPLE_ORIG.
 func TCPTuple(direction int, from, to netip.AddrPort) *nl.RtAttr {
-	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
+	source := nl.CTA_IP_V4_SRC
+	destination := nl.CTA_IP_V4_DST
 	if from.Addr().Is6() {
-		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+		source = nl.CTA_IP_V6_SRC
+		destination = nl.CTA_IP_V6_DST
 	}
 	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|direction, nil)
 	addrs := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil)

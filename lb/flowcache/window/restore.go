@@ -25,10 +25,12 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 	if err != nil {
 		return err
 	}
-	client, server := ends[0], ends[1]
-	if client.From != e.client {
-		client, server = server, client
+	opener := 0
+	if ends[0].From != e.client {
+		opener = 1
 	}
+	client := ends[opener]
+	server := ends[1-opener]
 	if !fits(client, server) || !fits(server, client) {
 		return ErrOutOfStep
 	}
@@ -66,7 +68,9 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 }
 
 // offered returns a receiver's window. It has room for the unacknowledged data, even if it has closed since.
-func offered(receiver, sender Sender) uint16 { return max(receiver.Window, windowFor(sender.End-receiver.Ack)) }
+func offered(receiver, sender Sender) uint16 {
+	return max(receiver.Window, windowFor(sender.End-receiver.Ack))
+}
 
 // fits reports whether a sender's unacknowledged data is within a window. Otherwise a segment was forged, or the caller
 // has missed some.

@@ -123,7 +123,8 @@ func (t *Table) Advance(l Lead) ([2]Sender, error) {
 
 // sendLead lets each end offer a window, and then fill that of the other.
 func (t *Table) sendLead(ends [2]Sender, lead uint32) error {
-	first, second := ends[0], ends[1]
+	first := ends[0]
+	second := ends[1]
 	window := windowFor(lead)
 	if err := t.segments.send(first, second.Ack, window); err != nil {
 		return err

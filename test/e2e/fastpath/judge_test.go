@@ -33,7 +33,7 @@ const (
 func TestJudge(t *testing.T)               { judge(t, false) }
 func TestJudgeWithFastTunnel(t *testing.T) { judge(t, true) }
 
-// event is a step of a history. What it returns happens once the cache's entries have expired, and may be nil.
+// event is a step of a history. It may return a second part, which runs after the cache's entries have expired.
 type event func(s *script, by side, dice *rand.Rand) (later func())
 
 var tcpEvents = map[string]event{
@@ -115,7 +115,7 @@ func (r *trial) round() {
 			later = append(later, rest)
 		}
 	}
-	time.Sleep(entryLifetime)
+	time.Sleep(entryLifetime) // pauses are part of a history
 	for _, rest := range later {
 		rest()
 	}
