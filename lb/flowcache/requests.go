@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -14,8 +15,9 @@ import (
 // requests reads the ring in which the programs ask for grants. It waits in Go's poller. The ring's own reader waits in
 // a system call, which the runtime would watch at a cost above that of the work.
 type requests struct {
-	ring  *ringbuf.Reader
-	ready *os.File
+	ready   *os.File
+	reading sync.Mutex // the reader does not guard AvailableBytes against Close
+	ring    *ringbuf.Reader
 }
 
 func openRequests(m *ebpf.Map) (*requests, error) {
@@ -38,7 +40,9 @@ func openRequests(m *ebpf.Map) (*requests, error) {
 
 // close ends serve.
 func (r *requests) close() {
-	_ = r.ready.Close() // waits for a running callback
+	_ = r.ready.Close()
+	r.reading.Lock()
+	defer r.reading.Unlock()
 	_ = r.ring.Close()
 }
 
@@ -54,6 +58,8 @@ func (r *requests) serve(until time.Time, answer func(flow)) error {
 	for {
 		var key []byte
 		err := conn.Read(func(uintptr) bool {
+			r.reading.Lock()
+			defer r.reading.Unlock()
 			if r.ring.AvailableBytes() == 0 {
 				return false
 			}

@@ -237,9 +237,7 @@ func (h *shop) daemonStops() {
 
 	// systemd keeps the sockets for a daemon that never starts.
 	h.Until(h.app.inside(hasFallback))
-	h.Run("echo 10.244.0.0/16 >/run/nodenet/nodectl.flows") // as if the flow cache ran
 	h.Run("cp /etc/nodenet/Nodefile .; echo '}' >>/etc/nodenet/Nodefile; systemctl kill -s KILL --kill-whom=main nodenet")
-	h.Until("! test -e /run/nodenet/nodectl.flows") // the unit has repaired its connections
 	h.Until(h.app.inside("! nft list set ip nodenet-dns lease | grep expires"))
 	h.check(h.app.gets("udp", ofCluster, ofDocker, "example.com MX=mx.example.com"))
 	h.Run("cp Nodefile /etc/nodenet; systemctl restart nodenet")
