@@ -216,7 +216,7 @@ func noDuplicates(t *testing.T, s *scenario.Scenario, i int) {
 var timers = regexp.MustCompile(` [a-z_]+_timer +[0-9.]+`)
 
 // holdTable matches those that are there as long as a daemon, and made anew by each.
-var holdTable = regexp.MustCompile(`(?m)^table (?:inet|bridge) nodenet-(?:hold|flows) \{(?s:.*?)\n\}(?: #.*)?\n`)
+var holdTable = regexp.MustCompile(`(?m)^table (?:inet|bridge) nodenet-(?:hold|flows|cache) \{(?s:.*?)\n\}(?: #.*)?\n`)
 
 // standIn matches the place of a node among those that answer for a dead daemon. A node
 // that was down gets another place.

@@ -96,7 +96,8 @@ func TestRestartLosesNothing(t *testing.T) {
 func withoutHold(said string) string {
 	var b strings.Builder
 	for l := range strings.Lines(said) {
-		if !strings.Contains(l, " nodenet-hold") && !strings.Contains(l, " nodenet-flows") {
+		if !strings.Contains(l, " nodenet-hold") && !strings.Contains(l, " nodenet-flows") &&
+			!strings.Contains(l, " nodenet-cache") {
 			b.WriteString(l)
 		}
 	}
