@@ -79,11 +79,12 @@ func (s *Shortcut) probe(now time.Time) (map[state.NodeID]outcome, []state.NodeI
 	return outcomes, used, nil
 }
 
-// serves reports whether packets to a block can do without the tunnel's interface.
+// serves reports whether packets to a block can do without the tunnel's interface. Where a firewall stops VXLAN, they
+// must not get past it.
 func (s *Shortcut) serves(far *block, shaped []int) bool {
 	tunnel := int(far.Tunnel)
 	return s.kernel.senders[tunnel] != nil && !slices.Contains(shaped, tunnel) &&
-		fits(far.prefix, s.o.PathMTUs()[far.node])
+		fits(far.prefix, s.o.PathMTUs()[far.node]) && !s.o.Broken(far.node)
 }
 
 // fits reports whether the route to a block keeps its packets within a path MTU; 0: the device's. No route has an MTU

@@ -15,7 +15,10 @@ func TestOnlyBusyPairsAreProbed(t *testing.T) {
 	k := testKernel(t)
 	k.socket = -1 // no probe leaves
 	k.senders = map[int]tcx.Link{1: struct{ tcx.Link }{}}
-	s := New(Options{PathMTUs: func() map[state.NodeID]int { return nil }})
+	s := New(Options{
+		PathMTUs: func() map[state.NodeID]int { return nil },
+		Broken:   func(state.NodeID) bool { return false },
+	})
 	s.kernel = k
 	s.blocks = newBlocks()
 	s.blocks.byID[1] = &block{prefix: netip.MustParsePrefix("10.1.1.0/24"), node: "self"}

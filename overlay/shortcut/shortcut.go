@@ -44,7 +44,7 @@ type Options struct {
 	Ready func(ctx context.Context, rev uint64) bool
 	// PathMTUs returns the MTU inside WireGuard, for the nodes behind narrow lines.
 	PathMTUs func() map[state.NodeID]int
-	// Broken reports whether VXLAN does not reach a node either.
+	// Broken reports whether VXLAN does not reach a node.
 	Broken func(state.NodeID) bool
 	// Changed is called when Receives returns something else. It must not block.
 	Changed func()

@@ -130,7 +130,7 @@ func (l *Lab) Repairs() {
 	}
 }
 
-// FallsBack loses only the packets without VXLAN, and then gives the tunnel a queue.
+// FallsBack loses only the packets without VXLAN, gives the tunnel a queue, and forbids VXLAN.
 func (l *Lab) FallsBack() {
 	c := l.chat()
 	defer c.Reset()
@@ -148,6 +148,11 @@ func (l *Lab) FallsBack() {
 	l.Run("node1", "tc qdisc add dev nv-pods root pfifo")
 	l.skips(c, false)
 	l.Run("node1", "tc qdisc del dev nv-pods root")
+	l.skips(c, true)
+
+	l.Shell("node2", `nft 'table inet cut { chain input { type filter hook input priority 0; udp dport 4789 drop; }; }'`)
+	l.Gone("node1", "nodectl status", "skip VXLAN")
+	l.Run("node2", "nft delete table inet cut")
 	l.skips(c, true)
 }
 
