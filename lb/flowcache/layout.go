@@ -129,6 +129,7 @@ const (
 	progressSkipped = 18 // uint8: conntrack has missed that segment
 	progressGranted = 19 // uint8: it may have missed any
 	progressClosing = 20 // uint8: echoes of a reset are under way
+	progressFIN     = 21 // uint8: either direction has sent one
 	progressBytes   = 24
 )
 

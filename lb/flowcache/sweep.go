@@ -57,7 +57,7 @@ func (k *keeper) release(r record, records map[flow]record) {
 	delete(records, r.flow)
 }
 
-// restore returns an idle connection to conntrack. False: it has woken up, so its entries are still needed.
+// restore returns an idle connection to conntrack. False: its entries are still needed.
 func (k *keeper) restore(pair [2]record) bool {
 	k.deleteGrant(pair[0].flow)
 	k.deleteGrant(pair[1].flow)
@@ -66,6 +66,9 @@ func (k *keeper) restore(pair [2]record) bool {
 		err := k.windows.Restore(first.From, first.To, k.reader(pair))
 		if errors.Is(err, window.ErrMoved) {
 			continue
+		}
+		if errors.Is(err, window.ErrFinishing) {
+			return false
 		}
 		if err != nil {
 			k.log.Debug("flow cache: a connection's window is not restored", "from", first.From, "err", err)

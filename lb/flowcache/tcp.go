@@ -143,18 +143,22 @@ func (a *assembler) ask() {
 }
 
 // interrupt handles an unusual segment of the entry that was found. The next connection with these ports may be
-// refused, or get another backend, so SYN and FIN end the entry.
+// refused, or get another backend, so a SYN ends the entry.
 func (a *assembler) interrupt(watch string) {
-	opens, resets, remove := a.local("opens"), a.local("resets"), a.local("remove")
+	opens, finishes, resets, remove := a.local("opens"), a.local("finishes"), a.local("resets"), a.local("remove")
 	flags := packet.Plus(a.ports + tcpFlags)
 	a.Branch(flags, asm.Byte, asm.JSet, rst, resets)
 	a.Branch(handedOn, asm.Word, asm.JEq, echo, next)
 	a.Branch(flags, asm.Byte, asm.JSet, syn, opens)
-	a.Branch(flags, asm.Byte, asm.JSet, fin, remove)
+	a.Branch(flags, asm.Byte, asm.JSet, fin, finishes)
 	// Conntrack shortens the timeout while the last window is closed, so it must get the next segments too.
 	a.follow(0)
 	a.voidBoth()
 	a.Jump(watch)
+
+	a.Label(finishes)
+	a.needLead(remove)
+	a.halfClose(watch)
 
 	a.Label(opens)
 	a.Branch(a.progress(regFound, progressClosing), asm.Byte, asm.JEq, 0, remove)
@@ -165,12 +169,33 @@ func (a *assembler) interrupt(watch string) {
 
 	a.Label(resets)
 	a.Branch(handedOn, asm.Word, asm.JEq, echo, remove)
-	a.Branch(a.progress(regFound, progressGranted), asm.Byte, asm.JEq, 0, remove)
+	a.needLead(remove)
 	a.judgeReset()
 
 	a.Label(remove)
 	a.removeBoth(a.packetKey())
 	a.Jump(slowBrief)
+}
+
+// needLead jumps unless conntrack's window may be ahead of an open connection.
+func (a *assembler) needLead(otherwise string) {
+	a.Branch(a.progress(regFound, progressGranted), asm.Byte, asm.JEq, 0, otherwise)
+	a.Branch(a.progress(regFound, progressFIN), asm.Byte, asm.JNE, 0, otherwise)
+}
+
+// halfClose follows the first FIN. The entries stay, because the daemon needs their progress to restore the window.
+// It ends with a jump.
+func (a *assembler) halfClose(watch string) {
+	a.follow(0)
+	a.Load(asm.R0, segmentEnd, asm.Word)
+	a.Emit(asm.Add.Imm(asm.R0, 1))
+	a.Store(segmentEnd, asm.R0, asm.Word)
+	a.raise(a.progress(regFound, progressEnd), segmentEnd)
+	a.Set(a.progress(regFound, progressFIN), 1, asm.Byte)
+	a.voidBoth()
+	a.LookUp(asm.R2, a.local(entriesMap), reverse, watch)
+	a.Set(a.progress(asm.R2, progressFIN), 1, asm.Byte)
+	a.Jump(watch)
 }
 
 // judgeReset makes up for the acknowledgements that conntrack has missed, with which it compares a reset (RFC 5961

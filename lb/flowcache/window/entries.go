@@ -16,6 +16,7 @@ import (
 // Flags of one direction of a TCP connection (nf_conntrack_tcp.h).
 const (
 	scaled         = 0x01 // its windows are shifted by a scale
+	closedFirst    = 0x04 // it has sent the first FIN
 	unacknowledged = 0x10 // the connection gets the short timeout nf_conntrack_tcp_timeout_unacknowledged
 	highestAckSet  = 0x20 // a reset is compared with the highest acknowledgement
 )
@@ -29,7 +30,8 @@ const (
 // entry is a tracked TCP connection.
 type entry struct {
 	state     uint8
-	inBoth    uint8  // the flags that both directions have
+	ofClient  uint8  // the flags of the original direction
+	inBoth    uint8  // those that both directions have
 	timeout   uint32 // seconds that are left
 	offloaded bool
 	client    netip.AddrPort // the source of its first packet
@@ -125,22 +127,29 @@ func parseEntry(msg []byte) (e entry) {
 			e.offloaded = binary.BigEndian.Uint32(value)&offloaded != 0
 		case nl.CTA_PROTOINFO:
 			for _, tcp := range rtnl.Attributes(value) {
-				e.state, e.inBoth = parseTCP(tcp)
+				e.parseTCP(tcp)
 			}
 		}
 	}
 	return e
 }
 
-func parseTCP(attrs []byte) (state, inBoth uint8) {
-	inBoth = 0xff
+func (e *entry) parseTCP(attrs []byte) {
+	var ofServer uint8
 	for typ, value := range rtnl.Attributes(attrs) {
 		switch typ {
 		case nl.CTA_PROTOINFO_TCP_STATE:
-			state = value[0]
-		case nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, nl.CTA_PROTOINFO_TCP_FLAGS_REPLY:
-			inBoth &= value[0]
+			e.state = value[0]
+		case nl.CTA_PROTOINFO_TCP_FLAGS_ORIGINAL:
+			e.ofClient = value[0]
+		case nl.CTA_PROTOINFO_TCP_FLAGS_REPLY:
+			ofServer = value[0]
 		}
 	}
-	return state, inBoth
+	e.inBoth = e.ofClient & ofServer
+}
+
+// carriesData reports whether the connection is established or half-closed.
+func (e *entry) carriesData() bool {
+	return e.state == nl.TCP_CONNTRACK_ESTABLISHED || e.state == nl.TCP_CONNTRACK_CLOSE_WAIT
 }

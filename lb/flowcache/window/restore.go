@@ -12,13 +12,12 @@ const stalledTimeout = 300
 
 // Restore takes back the lead of an idle connection, so that conntrack notices unacknowledged data again. No segment
 // may bypass conntrack any more. read is as in Lead. After ErrMoved, conntrack may be out of step until the next call.
-//
-// A window moves only forward, but conntrack accepts a new one from a handshake on an established connection. It does
-// that only if no other segment comes between the SYN and the SYN+ACK. The state is checked between the two, so a
-// connection that has closed in the meantime stays closed.
 func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error)) error {
 	e, _, err := t.entries.get(from, to)
-	if err != nil || e.state != nl.TCP_CONNTRACK_ESTABLISHED {
+	if e.state == nl.TCP_CONNTRACK_FIN_WAIT {
+		return ErrFinishing
+	}
+	if err != nil || !e.carriesData() {
 		return err
 	}
 	ends, err := read()
@@ -35,11 +34,7 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 		return ErrOutOfStep
 	}
 
-	if err := t.segments.sendSYN(syn, client, server.Ack-1); err != nil {
-		return err
-	}
-	now, _, err := t.entries.get(from, to)
-	if err != nil || now.state != nl.TCP_CONNTRACK_ESTABLISHED {
+	if err := t.shakeHands(e, client, server); err != nil {
 		return err
 	}
 	// Conntrack accepts a reset that follows the last data without a gap, so its sender comes last.
@@ -51,7 +46,6 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 		last.Window = 0 // keeps the short timeout until the next segment
 	}
 	err = errors.Join(
-		t.segments.sendSYN(syn|ack, server, client.Ack-1),
 		t.segments.send(client, server.Ack, offered(client, server)),
 		t.segments.send(server, server.End, offered(server, client)),
 		t.segments.send(client, client.End, client.Window),
@@ -65,6 +59,42 @@ func (t *Table) Restore(from, to netip.AddrPort, read func() ([2]Sender, error))
 		return ErrMoved
 	}
 	return err
+}
+
+// shakeHands begins a new window. The next ACK returns the entry to its former state.
+//
+// A window moves only forward, but conntrack accepts a new one from a handshake on an open connection. It does that
+// only if no other segment comes between the SYN and the SYN+ACK. The state is checked between the two, so a
+// connection that has closed in the meantime stays closed.
+func (t *Table) shakeHands(former entry, client, server Sender) error {
+	if err := t.segments.sendSYN(syn, client, server.Ack-1); err != nil {
+		return err
+	}
+	now, _, err := t.entries.get(client.From, client.To)
+	if err != nil {
+		return err
+	}
+	if now.state != former.state {
+		return ErrMoved
+	}
+	if err := t.segments.sendSYN(syn|ack, server, client.Ack-1); err != nil {
+		return err
+	}
+	if former.state == nl.TCP_CONNTRACK_ESTABLISHED {
+		return nil
+	}
+
+	// The FIN is repeated only if the handshake has erased it. Otherwise it would count as the second one.
+	now, _, err = t.entries.get(client.From, client.To)
+	switch {
+	case err != nil:
+		return err
+	case now.state == former.state:
+		return ErrMoved
+	case former.ofClient&closedFirst != 0:
+		return t.segments.sendWith(fin|ack, nil, client, server.Ack-1, client.Window)
+	}
+	return t.segments.sendWith(fin|ack, nil, server, client.Ack-1, server.Window)
 }
 
 // offered returns a receiver's window. It has room for the unacknowledged data, even if it has closed since.

@@ -50,6 +50,7 @@ func (s segments) close() {
 
 // Flags of TCP.
 const (
+	fin = 0x01
 	syn = 0x02
 	ack = 0x10
 )

@@ -18,8 +18,6 @@ package window
 import (
 	"errors"
 	"net/netip"
-
-	"github.com/vishvananda/netlink/nl"
 )
 
 // The least and the largest lead, in bytes. A forged segment can hit a wide window more easily, so only fast
@@ -32,6 +30,7 @@ const (
 // Errors of Advance and Restore.
 var (
 	ErrNotOpen   = errors.New("the connection is not established")
+	ErrFinishing = errors.New("the connection's FIN is not acknowledged yet")
 	ErrOffloaded = errors.New("the connection is in a flowtable")
 	ErrOutOfStep = errors.New("conntrack has lost the connection's window")
 	ErrMoved     = errors.New("the connection has left the window meanwhile")
@@ -93,7 +92,7 @@ func (t *Table) Advance(l Lead) ([2]Sender, error) {
 		return l.Read()
 	case e.offloaded:
 		return none, ErrOffloaded
-	case e.state != nl.TCP_CONNTRACK_ESTABLISHED && e.state != nl.TCP_CONNTRACK_CLOSE_WAIT:
+	case !e.carriesData():
 		return none, ErrNotOpen
 	}
 

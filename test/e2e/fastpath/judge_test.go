@@ -43,6 +43,7 @@ var tcpEvents = map[string]event{
 	"crash and reuse":  (*script).crashAndReuse,
 	"forged reset":     (*script).forgeReset,
 	"FIN":              (*script).finish,
+	"FIN and silence":  (*script).finishAndFallSilent,
 	"loss":             (*script).lose,
 	"silence":          (*script).fallSilent,
 	"duplicates":       (*script).duplicate,
@@ -146,7 +147,7 @@ func (r *trial) compare(after string) {
 	for _, s := range r.scripts {
 		got := all.of(s.paths[cachedHalf], s.protocol, s.port)
 		want := all.of(s.paths[slowHalf], s.protocol, s.port)
-		if !s.open && s.history[len(s.history)-1] == "connect" {
+		if s.resetByServer && s.history[len(s.history)-1] == "connect" {
 			// With the cache, a SYN replaces an entry that the server has reset. Without, only one that the client has.
 			isNotOpen := func(e tracked) bool {
 				return e.state == nl.TCP_CONNTRACK_CLOSE || e.state == nl.TCP_CONNTRACK_SYN_SENT
@@ -196,6 +197,7 @@ func (s *script) connect(dice *rand.Rand) {
 		s.fail("a new connection has passed the policy")
 	}
 	if s.open {
+		s.resetByServer = false
 		s.control(server, syn|ack)
 		s.play(client, s.empty(client))
 		s.play(server, s.empty(server)) // the first window with a scale
@@ -211,6 +213,7 @@ func (s *script) reset(by side, dice *rand.Rand) func() {
 	}
 	s.play(by, g)
 	s.open = false
+	s.resetByServer = by == server
 	return nil
 }
 
@@ -247,6 +250,13 @@ func (s *script) finish(by side, _ *rand.Rand) func() {
 	return nil
 }
 
+func (s *script) finishAndFallSilent(by side, dice *rand.Rand) func() {
+	if s.finished == nil {
+		s.finish(by, dice)
+	}
+	return s.fallSilent(by, dice)
+}
+
 // lose leaves data unacknowledged, so its sender repeats it. Then its receiver may respond.
 func (s *script) lose(by side, dice *rand.Rand) func() {
 	g := s.data(by)
@@ -264,8 +274,8 @@ func (s *script) lose(by side, dice *rand.Rand) func() {
 
 // fallSilent leaves data unacknowledged, and nobody repeats it.
 func (s *script) fallSilent(by side, _ *rand.Rand) func() {
-	if s.finished != nil { // the manual names this difference
-		return nil
+	if s.finished != nil {
+		by = s.finished.other()
 	}
 	s.play(by, s.data(by))
 	s.unacknowledged = true

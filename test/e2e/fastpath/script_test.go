@@ -50,6 +50,7 @@ type script struct {
 	next             [2]uint32         // the next sequence number, by side
 	lastWindowClosed [2]bool           // by side
 	open             bool
+	resetByServer    bool // that has ended the last connection
 	// sound: the nodes have tracked the connection from its start, so it must get the cache.
 	sound bool
 	// finished is the side that has closed its direction.
