@@ -107,7 +107,8 @@ func (m *metrics) record(q served) {
 	}
 	// Types without a name would make labels without end.
 	qtype := cmp.Or(wire.TypeToString[q.qtype], "other")
-	block, rcode := "none", cmp.Or(wire.RcodeToString[q.rcode], "other")
+	rcode := cmp.Or(wire.RcodeToString[q.rcode], "other")
+	block := "none"
 	if q.block != nil {
 		block = q.block.name
 	}

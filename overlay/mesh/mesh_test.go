@@ -104,7 +104,9 @@ func TestClientWaitsForItsRules(t *testing.T) {
 // Other sources cost a peer neither its session nor a packet (cilium/cilium#34612).
 func TestBlocksChangeOnlySources(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
-		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		a := w.nodes[0]
+		b := w.nodes[1]
+		c := w.nodes[2]
 		block := state.Block{Network: "pods", Prefix: netip.MustParsePrefix("10.244.7.0/24")}
 		for _, owner := range []*testNode{b, c, nil} {
 			w.change(func() {
@@ -115,7 +117,7 @@ func TestBlocksChangeOnlySources(t *testing.T) {
 					owner.blocks = []state.Block{block}
 				}
 			})
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // of virtual time
 			for _, n := range []*testNode{b, c} {
 				p, _ := a.peer(n.public())
 				if slices.Contains(p.Allowed, block.Prefix) != (n == owner) || len(p.Allowed) == 0 {

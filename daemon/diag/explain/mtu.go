@@ -50,9 +50,11 @@ func segmentSize(c *net.TCPConn) int {
 // was. Like TCP, the socket follows the path MTU that routers report.
 func (p place) echo(ctx context.Context, to netip.Addr, size int) (small int, large bool) {
 	const header = 8
-	network, request := "ip4:1", icmp.Type(ipv4.ICMPTypeEcho)
+	network := "ip4:1"
+	request := icmp.Type(ipv4.ICMPTypeEcho)
 	if to.Is6() {
-		network, request = "ip6:58", ipv6.ICMPTypeEchoRequest
+		network = "ip6:58"
+		request = ipv6.ICMPTypeEchoRequest
 	}
 	var c *net.IPConn
 	token := []byte(rand.Text())

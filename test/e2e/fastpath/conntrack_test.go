@@ -136,7 +136,7 @@ func (c *cluster) strayReset() {
 
 	// It also stays open if the cache has returned it to conntrack. One more byte restores the timeout.
 	quiet := conn.Pause()
-	time.Sleep(idleTime)
+	time.Sleep(idleTime) // the pause is the input
 	c.forgeReset(conn)
 	_, err := quiet.Write([]byte{0})
 	c.must(err)

@@ -81,7 +81,7 @@ func judge(t *testing.T, fastTunnel bool) {
 		r.round()
 		switch round % 8 {
 		case 2, 6:
-			time.Sleep(idleTime)
+			time.Sleep(idleTime) // part of the histories
 			r.compare("a long pause")
 		case 4, 5:
 			r.togglePolicy()
@@ -124,7 +124,7 @@ func (r *trial) round() {
 		s.giveUp()
 	}
 	if r.unacknowledged {
-		time.Sleep(idleTime)
+		time.Sleep(idleTime) // the silence is part of a history
 		r.unacknowledged = false
 	}
 	r.compare("the round")

@@ -217,7 +217,7 @@ func (s *script) chat() {
 		case time.Now().After(deadline):
 			s.fail("the connection is not cached")
 		case n > busy:
-			time.Sleep(time.Millisecond)
+			time.Sleep(time.Millisecond) // lets the daemon write its grant
 		}
 	}
 }
