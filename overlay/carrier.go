@@ -78,7 +78,8 @@ func (d *deriver) toCarrier(n *state.NetworkView, node *state.NodeView) (used, u
 	if len(node.Carries) == 0 || !d.l.Underlay.IsValid() || carrierNetwork(d.v, node) != n {
 		return false, false
 	}
-	dev, via := TunnelName(n.Name), carrierVia(node.ID, netip.IPv4Unspecified())
+	dev := TunnelName(n.Name)
+	via := carrierVia(node.ID, netip.IPv4Unspecified())
 	route := func(a netip.Addr, metric uint32, leastMTU int) {
 		d.p.Routes = append(d.p.Routes, Route{Prefix: netip.PrefixFrom(a, a.BitLen()), Dev: dev, Metric: metric,
 			Network: n.Name, MTU: d.pathMTU(&Route{Network: n.Name, Node: node.ID, Name: node.Name, How: ViaTunnel}, leastMTU)})

@@ -263,7 +263,8 @@ func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, 
 			}
 		}
 		if used {
-			dev, mac := TunnelName(n.Name), node.ID.VTEPMAC().String()
+			dev := TunnelName(n.Name)
+			mac := node.ID.VTEPMAC().String()
 			d.p.Neighbors = append(d.p.Neighbors, Neighbor{Dev: dev, Addr: nextHop(remote, node.ID), MAC: mac},
 				Neighbor{Dev: dev, MAC: mac, Addr: remote, FDB: true})
 			if used6 && remote.Is4() {
@@ -324,7 +325,8 @@ func (d *deriver) choose(n *state.NetworkView, node *state.NodeView, r *Route) b
 	}
 	r.Dev = d.l.UnderlayDev
 	if r.How == ViaTunnel {
-		r.Dev, r.Via = TunnelName(n.Name), nextHop(r.Via, node.ID)
+		r.Dev = TunnelName(n.Name)
+		r.Via = nextHop(r.Via, node.ID)
 		r.OnLink = r.Via.Is4()
 	}
 	return true

@@ -34,7 +34,9 @@ func (d *deriver) twinRoute(n *state.NetworkView, node *state.NodeView, r Route,
 		out.How, out.Reason = ViaTunnel, "auto: no IPv6 underlay address"
 	}
 	if out.How == ViaTunnel {
-		out.Dev, out.Via, out.OnLink = TunnelName(n.Name), linkLocal(node.ID), false
+		out.Dev = TunnelName(n.Name)
+		out.Via = linkLocal(node.ID)
+		out.OnLink = false
 	}
 	return out, true
 }

@@ -51,7 +51,10 @@ func (n *Node) peers(v *state.View) []api.Peer {
 	for i := range out {
 		p, id := &out[i], state.NodeID(out[i].ID)
 		via, mtu := n.overlay.PeerVia(id)
-		p.Via, p.MTU, p.Path, p.Encrypted = strings.Join(via, ","), mtu, n.paths.Path(id), n.encryptedWay(id)
+		p.Via = strings.Join(via, ",")
+		p.MTU = mtu
+		p.Path = n.paths.Path(id)
+		p.Encrypted = n.encryptedWay(id)
 	}
 	return out
 }

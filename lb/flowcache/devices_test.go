@@ -11,7 +11,8 @@ import (
 
 func TestChoose(t *testing.T) {
 	var cs counters
-	now, packets := time.Now(), map[string]uint64{}
+	now := time.Now()
+	packets := map[string]uint64{}
 	for i := range mostDevices + 1 {
 		packets[fmt.Sprint("port", i)] = 1e9
 	}

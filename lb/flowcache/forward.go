@@ -42,8 +42,12 @@ func (a *assembler) edge() {
 }
 
 func (a *assembler) forwardKind() {
-	unknown, moved, unusual := a.local("unknown"), a.local("moved"), a.local("unusual")
-	cold, miss, watch := a.local("cold"), a.local("miss"), a.local("watch")
+	unknown := a.local("unknown")
+	moved := a.local("moved")
+	unusual := a.local("unusual")
+	cold := a.local("cold")
+	miss := a.local("miss")
+	watch := a.local("watch")
 	a.Emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
 	a.Set(mayLearn, 1, asm.Word)
 	a.measure(0)
@@ -220,7 +224,8 @@ func (a *assembler) replaceInChecksum(flags int32) {
 // next period.
 func (a *assembler) needBusy(otherwise string) {
 	const periodShift = 30 // 1.07 s
-	tagged, busy := a.Unique("tagged"), a.Unique("busy")
+	tagged := a.Unique("tagged")
+	busy := a.Unique("busy")
 	counter := bpfasm.At(asm.R4, 0)
 	a.lookUpOwn(counter.Base, gateMap)
 	a.hashKey(a.packetKey())

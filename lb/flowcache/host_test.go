@@ -126,7 +126,8 @@ type segment struct {
 const filler = "~~~~~~~~" // tells these frames from the kernel's own
 
 func (s segment) bytes() []byte {
-	be, le := binary.BigEndian, binary.NativeEndian
+	be := binary.BigEndian
+	le := binary.NativeEndian
 	tcp := be.AppendUint16(be.AppendUint16(nil, s.src.Port()), s.dst.Port())
 	of := kinds[0].transport
 	if s.udp {
@@ -267,9 +268,15 @@ func connection(tap, client, server string) (there, back segment) {
 	there = segment{tap: "a", srcMAC: 0xa, dstMAC: 0xb, src: netip.MustParseAddrPort(client),
 		dst: netip.MustParseAddrPort(server), ttl: 64, flags: ack, size: 100}
 	back = there
-	back.tap, back.srcMAC, back.dstMAC, back.src, back.dst = tap, 0xb, 0xa, there.dst, there.src
+	back.tap = tap
+	back.srcMAC = 0xb
+	back.dstMAC = 0xa
+	back.src = there.dst
+	back.dst = there.src
 	if tap == "far" {
-		there.dstMAC, back.srcMAC, back.dstMAC = 1, 0xf, 1
+		there.dstMAC = 1
+		back.srcMAC = 0xf
+		back.dstMAC = 1
 	}
 	return there, back
 }

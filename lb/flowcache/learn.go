@@ -52,7 +52,8 @@ func (a *assembler) learnKind() {
 // findRecord makes regRecord point to the place of the new entry in the map. It jumps if the key belongs to a
 // connection with another translation.
 func (a *assembler) findRecord(replaced string) {
-	create, done := a.local("create"), a.local("record")
+	create := a.local("create")
+	done := a.local("record")
 	key := arrived.Plus(a.key)
 	a.LookUp(regRecord, a.local(entriesMap), key, create)
 	a.Same(bpfasm.At(regRecord, entryOutKey), entry.Plus(entryOutKey), a.keyBytes(), replaced)
@@ -87,7 +88,8 @@ func (a *assembler) beginEntry() {
 // both, it could not tell which end is the service.
 func (a *assembler) learnTranslation() {
 	request, reply, sums, done := a.local("request"), a.local("reply"), a.local("sums"), a.local("translated")
-	was, is := arrived.Plus(a.key), a.packetKey()
+	was := arrived.Plus(a.key)
+	is := a.packetKey()
 	service := endpoint{entry.Plus(a.entryService()), entry.Plus(a.entryService() + a.addrBytes())}
 	a.sameEndpoint(a.source(was), a.source(is), reply)
 	a.sameEndpoint(a.destination(was), a.destination(is), request)
@@ -142,7 +144,9 @@ func (a *assembler) learnRouting() {
 // confirm lets the entry forward if the other direction mirrors it: a bridge sends frames for unknown MACs to all its
 // ports. TCP also needs a grant.
 func (a *assembler) confirm() {
-	done, again, counters := a.local("confirmed"), a.local("again"), a.local("counters")
+	done := a.local("confirmed")
+	again := a.local("again")
+	counters := a.local("counters")
 	was := arrived.Plus(a.key)
 	a.reverseKey(a.packetKey())
 	a.LookUp(regFound, a.local(entriesMap), reverse, done)

@@ -36,7 +36,8 @@ func TestSameAsTheSlowPath(t *testing.T) {
 		inBothTransports(t, name, func(t *testing.T, isUDP bool) {
 			h := newHost(t)
 			there, back := connection(c[0], c[1], c[2])
-			there.udp, back.udp = isUDP, isUDP
+			there.udp = isUDP
+			back.udp = isUDP
 			if c[3] != "" {
 				there = h.toService(there, back, c[3])
 			}
@@ -165,7 +166,8 @@ func TestServicesAreCounted(t *testing.T) {
 		inBothTransports(t, addrs[2], func(t *testing.T, isUDP bool) {
 			h := newHost(t)
 			there, back := connection("far", addrs[0], addrs[1])
-			there.udp, back.udp = isUDP, isUDP
+			there.udp = isUDP
+			back.udp = isUDP
 			there = h.toService(there, back, addrs[2])
 			k := h.cache(time.Hour).kernel.Load()
 			h.talk(there, back)
@@ -268,7 +270,8 @@ func TestDatagramsThatRulesNeed(t *testing.T) {
 		devices.EachUDP = true
 		h.must(h.cache(time.Hour).kernel.Load().setRules(devices))
 		there, back := routed()
-		there.udp, back.udp = isUDP, isUDP
+		there.udp = isUDP
+		back.udp = isUDP
 		h.talk(there, back)
 		h.block()
 		if cached := h.send(there) != ""; cached == isUDP {

@@ -26,7 +26,8 @@ func (a *assembler) needUsual(otherwise string) {
 func (a *assembler) readSegment(offset int32) {
 	stated := a.Unique("stated")
 	// A NIC pads short frames, so the IP header has the length, unless that is too large for it (BIG TCP).
-	lengthAt, counted := int16(atIP+ipLength), int32(a.ports-atIP)
+	lengthAt := int16(atIP + ipLength)
+	counted := int32(a.ports - atIP)
 	if a.version == ipv6 {
 		lengthAt = atIP + 4
 		counted = 0
@@ -70,7 +71,8 @@ func (a *assembler) follow(offset int32) {
 }
 
 func (a *assembler) raise(highest, number place) {
-	higher, done := a.Unique("higher"), a.Unique("raised")
+	higher := a.Unique("higher")
+	done := a.Unique("raised")
 	a.ifBefore(highest, number, higher)
 	a.Jump(done)
 	a.Label(higher)
@@ -100,9 +102,12 @@ func (a *assembler) needAdvanced(otherwise string) {
 // needGrant is a part of confirm. It copies the limits of the connection's grant to the entry, or jumps. It asks the
 // daemon for a grant that is missing or half used.
 func (a *assembler) needGrant(otherwise string) {
-	missing, fresh := a.local("missing"), a.local("fresh")
-	limited, granted := a.local("limited"), a.local("granted")
-	grant, end := bpfasm.At(asm.R5, 0), a.progress(regRecord, progressEnd)
+	missing := a.local("missing")
+	fresh := a.local("fresh")
+	limited := a.local("limited")
+	granted := a.local("granted")
+	grant := bpfasm.At(asm.R5, 0)
+	end := a.progress(regRecord, progressEnd)
 	a.LookUp(grant.Base, a.local(grantsMap), arrived.Plus(a.key), missing)
 	a.Same(grant.Plus(grantID), a.progress(regRecord, progressID), 4, missing)
 	a.Copy(entry.Plus(entryEndLimit), grant.Plus(grantLimits), 8)
@@ -145,7 +150,10 @@ func (a *assembler) ask() {
 // interrupt handles an unusual segment of the entry that was found. The next connection with these ports may be
 // refused, or get another backend, so a SYN ends the entry.
 func (a *assembler) interrupt(watch string) {
-	opens, finishes, resets, remove := a.local("opens"), a.local("finishes"), a.local("resets"), a.local("remove")
+	opens := a.local("opens")
+	finishes := a.local("finishes")
+	resets := a.local("resets")
+	remove := a.local("remove")
 	flags := packet.Plus(a.ports + tcpFlags)
 	a.Branch(flags, asm.Byte, asm.JSet, rst, resets)
 	a.Branch(handedOn, asm.Word, asm.JEq, echo, next)
@@ -201,7 +209,9 @@ func (a *assembler) halfClose(watch string) {
 // judgeReset makes up for the acknowledgements that conntrack has missed, with which it compares a reset (RFC 5961
 // section 3.2). It ends with a jump.
 func (a *assembler) judgeReset() {
-	other, inexact, exact := a.local("other end"), a.local("inexact"), a.local("exact")
+	other := a.local("other end")
+	inexact := a.local("inexact")
+	exact := a.local("exact")
 	a.loadWire(packet.Plus(a.ports+tcpSequence), asm.Word)
 	a.Store(segmentEnd, asm.R0, asm.Word)
 	a.voidBoth()

@@ -186,7 +186,8 @@ func (a *assembler) sent() {
 // needProof jumps unless the peer in the outer header gets packets without a checksum. It notes that the daemon
 // should find that out.
 func (a *assembler) needProof() {
-	unknown, proven := a.local("unknown"), a.local("proven")
+	unknown := a.local("unknown")
+	proven := a.local("proven")
 	peer := ipv4.destination(outer.Plus(ipv4.key)).addr
 	a.LookUp(regFound, peersMap, peer, unknown)
 	a.Set(found(peerUsed), 1, asm.Byte)

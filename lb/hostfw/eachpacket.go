@@ -22,7 +22,8 @@ func (s *Seen) noteEachPacket(c *chain) {
 	}
 	if c.hook != "input" && c.hook != "output" {
 		established := sample{}.with(ctState, binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED)...)
-		tcp, udp := established.with(ipProtocol, unix.IPPROTO_TCP), established.with(ipProtocol, unix.IPPROTO_UDP)
+		tcp := established.with(ipProtocol, unix.IPPROTO_TCP)
+		udp := established.with(ipProtocol, unix.IPPROTO_UDP)
 		s.EachForwarded = cmp.Or(s.EachForwarded, c.needsEach(&tcp, map[*chain]bool{}))
 		s.EachForwardedUDP = cmp.Or(s.EachForwardedUDP, c.needsEach(&udp, map[*chain]bool{}))
 	}

@@ -116,7 +116,8 @@ func (p place) tryOften(ctx context.Context, protocol string, to netip.AddrPort)
 		if i%2 == 1 { // Linux allocates even ports in connect(2), and odd ones in bind(2)
 			a.dialer.LocalAddr = &net.TCPAddr{}
 		}
-		open, done := make(chan struct{}), make(chan struct{})
+		open := make(chan struct{})
+		done := make(chan struct{})
 		dialing.Add(1)
 		running.Go(func() {
 			defer close(done)

@@ -22,7 +22,8 @@ const roundTime = 200 * time.Millisecond
 // nothing, and an MTU black hole.
 func (in *inquiry) checkEstablished(ctx context.Context, d destination) {
 	direct := d.direct()
-	sizes, faults := make([]int, len(direct)), make([]*api.Check, len(direct))
+	sizes := make([]int, len(direct))
+	faults := make([]*api.Check, len(direct))
 	var wg sync.WaitGroup
 	for i, to := range direct {
 		wg.Go(func() { sizes[i], faults[i] = in.inspect(ctx, d, to) })

@@ -65,7 +65,8 @@ func (p place) echo(ctx context.Context, to netip.Addr, size int) (small int, la
 		return 0, false
 	}
 	defer c.Close()
-	padded, buf := make([]byte, size-header), make([]byte, 1<<16)
+	padded := make([]byte, size-header)
+	buf := make([]byte, 1<<16)
 	copy(padded, token)
 	for round := 0; small < echoRounds && round-small < echoRounds/2 && ctx.Err() == nil; round++ {
 		for _, data := range [][]byte{padded, token} {

@@ -18,7 +18,8 @@ func TestCapture(t *testing.T) {
 	const packets = 50_000
 	s := up(t, "")
 	needs.Program(t, "tcpdump")
-	client, server := s.Workload(1, "client", ""), s.Workload(1, "server", "")
+	client := s.Workload(1, "client", "")
+	server := s.Workload(1, "server", "")
 	var sink net.PacketConn
 	must(t, server.Do(func() (err error) { sink, err = net.ListenPacket("udp4", ":7000"); return err }))
 	defer sink.Close()

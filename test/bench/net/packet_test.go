@@ -267,7 +267,8 @@ func (p *path) measure(l load) (micros float64, err error) {
 		if err := converse(10, oneByte); err != nil { // the caches hold another path
 			return err
 		}
-		begin, daemons := time.Now(), p.daemonTime()
+		begin := time.Now()
+		daemons := p.daemonTime()
 		for range l.connections {
 			if err := converse(l.trips, request); err != nil {
 				return err

@@ -110,7 +110,8 @@ func (r *trial) round() {
 			events = udpEvents
 		}
 		names := slices.Sorted(maps.Keys(events))
-		name, by := names[r.dice.IntN(len(names))], side(r.dice.IntN(2))
+		name := names[r.dice.IntN(len(names))]
+		by := side(r.dice.IntN(2))
 		s.history = append(s.history, fmt.Sprintf("%s by %d", name, by))
 		if rest := events[name](s, by, r.dice); rest != nil {
 			later = append(later, rest)
@@ -300,7 +301,8 @@ func (s *script) duplicate(by side, dice *rand.Rand) func() {
 }
 
 func (s *script) reorder(by side, _ *rand.Rand) func() {
-	first, second := s.data(by), s.data(by)
+	first := s.data(by)
+	second := s.data(by)
 	late := s.empty(by.other())
 	late.ack = second.seq
 	s.play(by, second)

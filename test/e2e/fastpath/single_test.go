@@ -12,7 +12,8 @@ import (
 func TestSingleNode(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: "network pods 10.244.0.0/16 {\n    overlay none\n}\n"})
 	s.CountSlowPath("node1")
-	server, client := s.Workload(1, "server", ""), s.Workload(1, "client", "")
+	server := s.Workload(1, "server", "")
+	client := s.Workload(1, "client", "")
 	server.Echo(7)
 	s.Workload(1, "idle", "")
 	s.Reject(s.Run("node1", "nft list tables"), flowcache.TableName)

@@ -90,7 +90,8 @@ func newTwins(t *testing.T, fastTunnel bool) *twins {
 }
 
 func (w *twins) addPaths(half int, withNIC bool) {
-	home, away := 1+2*half, 2+2*half
+	home := 1 + 2*half
+	away := 2 + 2*half
 	client := w.Workload(home, fmt.Sprint("client", half), "")
 	add := func(name string, from, to *end, address string, nodes ...int) {
 		both := w.paths[name]
@@ -102,7 +103,8 @@ func (w *twins) addPaths(half int, withNIC bool) {
 		node := nodes[len(nodes)-1]
 		service := fmt.Sprint(name, half)
 		server4, server6 := w.ends(w.Workload(node, "server-"+service, "--label app=server --label of="+service))
-		vip4, vip6 := fmt.Sprint("10.96.0.3", node), fmt.Sprint("fd00:10:96::3", node)
+		vip4 := fmt.Sprint("10.96.0.3", node)
+		vip6 := fmt.Sprint("fd00:10:96::3", node)
 		w.Run("node1", fmt.Sprintf("nodectl service add %s --vip %s --vip %s --port t=80:%d --port u=80:%[4]d/udp "+
 			"--select of=%[1]s", service, vip4, vip6, serverPort))
 		add(name+" VIP", client4, server4, vip4+":80", nodes...)
