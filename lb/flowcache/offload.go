@@ -28,13 +28,13 @@ func checkOffloads(l netlink.Link) error {
 
 // wantedFeatures returns those that are turned on, by their names in ethtool(8).
 func wantedFeatures(index int) (names []string, _ error) {
-	family, err := netlink.GenlFamilyGet(unix.ETHTOOL_GENL_NAME)
+	family, err := rtnl.GenericFamily(unix.ETHTOOL_GENL_NAME)
 	if err != nil {
 		return nil, err
 	}
 	header := nl.NewRtAttr(unix.NLA_F_NESTED|unix.ETHTOOL_A_FEATURES_HEADER, nil)
 	header.AddRtAttr(unix.ETHTOOL_A_HEADER_DEV_INDEX, nl.Uint32Attr(uint32(index)))
-	req := nl.NewNetlinkRequest(int(family.ID), 0)
+	req := nl.NewNetlinkRequest(int(family), 0)
 	req.AddRawData([]byte{unix.ETHTOOL_MSG_FEATURES_GET, unix.ETHTOOL_GENL_VERSION, 0, 0})
 	req.AddRawData(header.Serialize())
 	msgs, err := req.Execute(unix.NETLINK_GENERIC, 0)

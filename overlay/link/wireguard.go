@@ -3,6 +3,7 @@ package link
 import (
 	"github.com/vishvananda/netlink"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/paths"
 )
 
@@ -22,7 +23,7 @@ func (WireGuard) read(netlink.Link) Kind                { return WireGuard{} }
 
 // KernelHasWireGuard reports whether the kernel has the module. The question makes it load one.
 func KernelHasWireGuard() bool {
-	_, err := netlink.GenlFamilyGet("wireguard")
+	_, err := rtnl.GenericFamily("wireguard")
 	return err == nil
 }
 
