@@ -364,6 +364,10 @@ type Description struct {
 	Checked        bool // the runtime has a health check for it
 	Stopping       bool // it has got its stop signal
 	MoreLabels     bool // Labels is not complete yet
+
+	Exposes bool     // it declares a port
+	Links   []string // aliases of --link
+	Search  []string // its search domains
 }
 
 // Attachment is the result of an attach.

@@ -118,7 +118,7 @@ func TestBlocking(t *testing.T) {
 		{anyone, "cloak.example" + path, blocked, "blocked list ads, line 2: ads.example (CNAME target)"},
 
 		{anyone, "web-service.apps.svc.cluster.local", "10.107.37.188", ""},
-		{anyone, "web-service.apps", "10.107.37.188", "blocked list ads, line 5: apps"},
+		{anyone, "web-service.apps", "10.107.37.188", ""},
 		{anyone, "nas.ads.example", "192.0.2.9", ""},
 		{kid, "nas.ads.example", blocked, "blocked rule nas.ads.example; client in kids"},
 	} {

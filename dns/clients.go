@@ -9,9 +9,10 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/cluster"
 	"nodenet/dns/plugin/packed"
+	"nodenet/dns/precedence"
 	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
 // searchLabel on an endpoint, with the value off, leaves its questions as they
@@ -30,6 +31,13 @@ type clientIndex struct {
 	local    map[string]bool        // networks whose addresses mean something on their node only
 	noSearch map[string]bool        // networks with `search off`
 	varying  map[string]int         // names of containers; see containers.go
+
+	// These are for the table of precedence; see owners.go.
+	zone        string
+	cluster     *cluster.Cluster // nil: no directive serves the zone
+	owners      *precedence.Index
+	onBridge    func(netip.Addr) bool // nil: there is no Docker
+	undescribed int                   // containers of this node
 }
 
 // clientShards is how many parts an index is copied in when it changes.
@@ -37,10 +45,11 @@ const clientShards = 256
 
 // clientInfo describes one address.
 type clientInfo struct {
-	ns   string       // "": in none, or in several
-	asIs bool         // its questions are not completed
-	node state.NodeID // "": several nodes have the address
-	of   []*state.EndpointView
+	ns    string       // "": in none, or in several
+	asIs  bool         // its questions are not completed
+	node  state.NodeID // "": several nodes have the address
+	of    []*state.EndpointView
+	first *state.EndpointView // of those that ns is of
 }
 
 // clientsOf derives the index of a view from an older one, or from scratch when that
@@ -68,6 +77,7 @@ func clientsOf(old *clientIndex, v *state.View, resolver []netip.Addr) *clientIn
 		return c
 	}
 	c.shards, c.varying = old.shards, old.varying
+	c.undescribed = old.undescribed
 	for _, p := range diff.Endpoints {
 		if p.Old != nil {
 			d.endpoint(p.Old, false)
@@ -149,6 +159,7 @@ func (d *clientChange) resolve(of []*state.EndpointView) clientInfo {
 			here = own
 		}
 	}
+	c.first = here[0]
 	for i, e := range here {
 		ns := plugin.Label(e.Namespace)
 		c.asIs = c.asIs || d.noSearch[e.Network] || e.Labels[searchLabel] == "off"
@@ -185,21 +196,6 @@ func (c *clientIndex) Domain(a netip.Addr) string {
 		}
 	}
 	return ""
-}
-
-// Others implements packed.Clients.
-func (c *clientIndex) Others(a netip.Addr) (list []string) {
-	a = a.Unmap()
-	who := c.shards[shardOf(a)][a]
-	for _, e := range who.of {
-		for i := range c.view.Interfaces(e.Owner, spec.AttachmentID(e.ID)) {
-			if ns := plugin.Label(i.Namespace); ns != who.ns && ns != "" && e.Owner == c.view.Self && !slices.Contains(list,
-				ns) {
-				list = append(list, ns)
-			}
-		}
-	}
-	return list
 }
 
 // Rank returns how far away an address is.

@@ -10,40 +10,31 @@ import (
 	"nodenet/spec"
 )
 
-// Two kinds of container names depend on who asks:
-//
-//   - A name with dots hides the same name of the internet, for the clients in the container's namespace.
-//   - A container on several networks of one namespace has the address on the client's network.
+// A container on several networks of one namespace has the address on the client's network, also as a backend of a
+// headless service.
 
-// container counts the names of those kinds that an endpoint has.
+// container counts an endpoint's names of that kind, and the containers that are undescribed.
 func (d *clientChange) container(e *state.EndpointView, n int) {
-	if e.Container == nil {
+	if e.Pending() && !e.Container.NoAPI && e.Owner == d.view.Self {
+		d.undescribed += n
+	}
+	if e.Container == nil || !e.Secondary {
 		return
 	}
-	count := func(key string) {
-		if !d.ownsVarying {
-			now := make(map[string]int, len(d.varying)+1)
-			maps.Copy(now, d.varying)
-			d.varying, d.ownsVarying = now, true
-		}
-		if d.varying[key] += n; d.varying[key] == 0 {
-			delete(d.varying, key)
-		}
+	if !d.ownsVarying {
+		now := make(map[string]int, len(d.varying)+1)
+		maps.Copy(now, d.varying)
+		d.varying = now
+		d.ownsVarying = true
 	}
 	for _, name := range slices.Concat([]string{e.Name}, e.Names()) {
-		name = strings.ToLower(name)
-		first, _, dotted := strings.Cut(name, ".")
-		if dotted {
-			count(name + ".")
-		}
-		if e.Secondary && first != "" {
-			count(first)
+		first, _, _ := strings.Cut(strings.ToLower(name), ".")
+		d.varying[first] += n
+		if d.varying[first] == 0 {
+			delete(d.varying, first)
 		}
 	}
 }
-
-// Dotted implements packed.Clients.
-func (c *clientIndex) Dotted(name string) bool { return c.varying[name] > 0 }
 
 // Multihomed implements packed.Clients.
 func (c *clientIndex) Multihomed(name string) bool {

@@ -116,8 +116,11 @@ func (s *Server) derive(blocks []*block, d desired) {
 	if old == nil || old.Trust.Closed != d.view.Trust.Closed || !slices.Equal(old.Ingress, d.view.Ingress) {
 		s.routes.Store(routesOf(d.view, s.searched))
 	}
-	if clients := s.clients.Load(); old != d.view || !slices.Equal(clients.resolver, ns) {
-		s.clients.Store(clientsOf(clients, d.view, ns))
+	if clients := s.clients.Load(); old != d.view || !slices.Equal(clients.resolver, ns) ||
+		clients.cluster != searchedCluster(blocks, clients.zone) {
+		next := clientsOf(clients, d.view, ns)
+		s.followOwners(next, clients, blocks)
+		s.clients.Store(next)
 		s.noteSaved(d.view)
 		s.applied.Store(d.view)
 	}

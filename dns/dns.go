@@ -28,6 +28,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +40,7 @@ import (
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/blocklist"
 	"nodenet/dns/plugin/limit"
+	"nodenet/dns/precedence"
 	"nodenet/internal/access"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
@@ -117,7 +119,9 @@ type Server struct {
 	pool     *workers
 	nearby   nearby         // clients that are answered
 	limiter  *limit.Limiter // of sockets without `ratelimit`
-	files    plugin.Files   // that server blocks read
+	flushes  atomic.Uint64
+	failures precedence.Failures
+	files    plugin.Files // that server blocks read
 
 	// servesDocker stays set when the setup is undone, because running containers keep this server.
 	servesDocker atomic.Bool
@@ -250,6 +254,9 @@ func (s *Server) Reload(servers []config.Server) {
 // Wait returns once answers follow from a revision, or with ctx's error.
 func (s *Server) Wait(ctx context.Context, rev uint64) error { return s.loop.Wait(ctx, rev) }
 
+// View returns the one that answers follow from; nil: there is none yet.
+func (s *Server) View() *state.View { return s.applied.Load() }
+
 // Changed returns a channel that is closed when answers may be others than now.
 func (s *Server) Changed() <-chan struct{} { return s.loop.Passed() }
 
@@ -346,5 +353,11 @@ func (s *Server) env(b *block) plugin.Env {
 		Note:    b.note,
 		IsOwn:   func(addr netip.AddrPort, zone string) bool { return s.isOwn(b, addr, zone) },
 		Clients: s.clientsNow, Panicked: s.panicked, Docker: docker, LatestTime: s.opt.LatestTime, IsNode: s.isNode,
+		Decide: func(ctx context.Context, zone string, q precedence.Query) precedence.Decision {
+			if !strings.EqualFold(zone, s.searched+".") {
+				return precedence.Decision{}
+			}
+			return s.Decide(ctx, q)
+		},
 	}.Filled()
 }

@@ -263,8 +263,10 @@ func TestClientOnSeveralNetworks(t *testing.T) {
 		on("a/0", "front", "10.1.0.2"), on("a/1", "back", "10.2.0.2"), on("a-b/0", "other", "10.1.0.3"), on("ab/0", "other", "10.1.0.4"),
 	}, nil)
 	c := clientsOf(nil, v, nil)
-	for a, want := range map[string][]string{"10.1.0.2": {"back"}, "10.2.0.2": {"front"}, "10.1.0.3": nil, "10.9.9.9": nil} {
-		if got := c.Others(addr(a)); !slices.Equal(got, want) {
+	for a, want := range map[string][]string{
+		"10.1.0.2": {"front", "back"}, "10.2.0.2": {"back", "front"}, "10.1.0.3": {"other"}, "10.9.9.9": nil,
+	} {
+		if got := c.client(addr(a)).Namespaces; !slices.Equal(got, want) {
 			t.Errorf("%s: %q, want %q", a, got, want)
 		}
 	}

@@ -38,7 +38,7 @@ func handoverStopped(q api.Handover, _ error) ([]api.PortOwner, error) {
 
 // daemonCmds are the hidden commands that the daemon, its units, the package and `node add` start.
 func (c *cli) daemonCmds() []*cobra.Command {
-	return []*cobra.Command{c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.tableGuardCmd(),
+	return []*cobra.Command{c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.dnsStandbyCmd(), c.tableGuardCmd(),
 		c.firstStartCmd(), c.hostCheckCmd()}
 }
 

@@ -28,6 +28,7 @@ type boundary struct {
 func (b *boundary) note(r *state.Record) {
 	switch e, _ := r.Val().(*state.Endpoint); {
 	case r.ID.Class == state.Mirrored, r.ID.Kind == state.KindHealth, r.ID.Kind == state.KindReleased:
+	case r.ID.Kind == state.KindNameClaim:
 	case r.ID.Kind == state.KindEndpoint && (e == nil || e.IsPod()):
 	default:
 		b.stale = true

@@ -51,7 +51,10 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	if cfg != nil { // only the Nodefile tells which secret file is the operator's
 		errFiles = putAway(cfg)
 	}
-	names, errNames := docker.CleanupNames(ctx, socket) // while their fallback still works
+	names, errNames := docker.CleanupNames(ctx, socket) // while the standby still answers
+	stopped, errStandby := quitDNSStandby(socket)
+	names = append(names, stopped...)
+	errNames = errors.Join(errNames, errStandby)
 	if o.Disconnect {
 		disconnected, err := docker.Disconnect(ctx, socket)
 		names = append(names, disconnected...)

@@ -13,6 +13,7 @@ import (
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/runtime/dnsstandby"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/dhcp"
 	"nodenet/dhcp/dhcp6"
@@ -45,33 +46,35 @@ import (
 
 // components keep something outside the process equal to the state.
 type components struct {
-	parts     parts
-	sockets   *fdstore.Systemd // nil: no service manager
-	overlay   *overlay.Overlay
-	passOn    *passon.Rules
-	lb        *lb.LB
-	announce  *announce.Speaker
-	standby   *standby.Watcher
-	arpBudget *neighbor.Budget
-	dns       *dns.Server
-	dhcp      *dhcp.Server
-	dhcp6     *dhcp6.Server
-	bgp       speaker
-	leases    *dhcp.LeaseTable
-	recovery  *leases.Recovery
-	isolation *leases.Isolation
-	gossip    *gossip.Gossip
-	ingress   *process.Entry
-	webPlans  ingress.Planner
-	certs     *certs.Certs
-	paths     *tunnel.Prober
-	probed    *input // the last one of setPaths
-	mesh      *mesh.Mesh
-	shortcut  *shortcut.Shortcut
-	wireGuard *wireguard.Device
-	placed    chan struct{} // the mesh has found other endpoints
-	taken     chan struct{} // there is something new on the host
-	narrowed  chan struct{} // the MTU of a path, or the ports that are kept from Kubernetes, changed
+	parts      parts
+	sockets    *fdstore.Systemd // nil: no service manager
+	dnsStandby *dnsstandby.Link
+	leaveDNS   func() bool // calls handOverDNS once
+	overlay    *overlay.Overlay
+	passOn     *passon.Rules
+	lb         *lb.LB
+	announce   *announce.Speaker
+	standby    *standby.Watcher
+	arpBudget  *neighbor.Budget
+	dns        *dns.Server
+	dhcp       *dhcp.Server
+	dhcp6      *dhcp6.Server
+	bgp        speaker
+	leases     *dhcp.LeaseTable
+	recovery   *leases.Recovery
+	isolation  *leases.Isolation
+	gossip     *gossip.Gossip
+	ingress    *process.Entry
+	webPlans   ingress.Planner
+	certs      *certs.Certs
+	paths      *tunnel.Prober
+	probed     *input // the last one of setPaths
+	mesh       *mesh.Mesh
+	shortcut   *shortcut.Shortcut
+	wireGuard  *wireguard.Device
+	placed     chan struct{} // the mesh has found other endpoints
+	taken      chan struct{} // there is something new on the host
+	narrowed   chan struct{} // the MTU of a path, or the ports that are kept from Kubernetes, changed
 
 	dockerBridges *docker.Bridges
 	clusterZone   string // for the DHCP scopes of each view: dns.ClusterZone parses all server blocks
@@ -100,6 +103,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	if n.sockets, err = fdstore.OpenSystemd(log("sockets")); err != nil {
 		return err
 	}
+	n.openDNSStandby()
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{}, Abort: sockets.Abort,
 		Cache: flowcache.Options{FastTunnel: n.Config.Node.FastTunnel,
@@ -142,7 +146,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	if n.sockets != nil {
 		ingressOptions.Keeper = fdstore.New(n.sockets, ingressSockets, log("ingress"))
 		lbOptions.Keeper = fdstore.New(n.sockets, "lb-", log("lb"))
-		dnsOptions.Keeper = fdstore.New(n.sockets, "dns-", log("dns"))
+		dnsOptions.Keeper = n.keeperOf(dnsstandby.ResolverSockets, "dns")
 		announceOptions.Sockets = fdstore.New(n.sockets, "announce-", log("announce"))
 	}
 	lbOptions.Admits = func(client netip.Addr, target netip.AddrPort, proto uint8) bool {

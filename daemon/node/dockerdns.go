@@ -1,15 +1,11 @@
 package node
 
 import (
-	"context"
 	"net/netip"
-	"time"
 
-	"nodenet/daemon/controller/rules"
+	"nodenet/daemon/runtime/dnsstandby"
 	"nodenet/daemon/runtime/docker/dnsproxy"
 	"nodenet/daemon/runtime/setup"
-	"nodenet/internal/base/fdstore"
-	"nodenet/internal/base/systemd"
 )
 
 // dockerDNS returns the servers that Docker gives to containers. A loopback address there is the container's own.
@@ -25,23 +21,9 @@ func dockerDNS() (servers []netip.AddrPort) {
 // containerDNS connects the DNS proxies of Docker's containers to this node.
 func (n *Node) containerDNS() *dnsproxy.Node {
 	resolver := n.Config.ServiceRange.DNS
-	node := &dnsproxy.Node{
-		Query: n.dns.QueryFor,
-		SetUp: func() bool { return setup.DockerUses("/", resolver) },
-		Fallback: func() netip.Addr {
-			if len(rules.FallbackResolvers(n.Store.Snapshot().View())) == 0 {
-				return netip.Addr{}
-			}
-			return resolver
-		},
-		Restarts: func() bool {
-			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-			defer cancel()
-			return !systemd.Stops(ctx, unit)
-		},
+	return &dnsproxy.Node{
+		Cluster: n.dns, Keeper: n.keeperOf(dnsstandby.ProxySockets, "docker"), Noted: n.dnsStandby.Wake,
+		SetUp:     func() bool { return setup.DockerUses("/", resolver) },
+		HandsOver: n.leaveDNS,
 	}
-	if n.sockets != nil {
-		node.Keeper = fdstore.New(n.sockets, "docker-", n.Log.With("part", "docker"))
-	}
-	return node
 }

@@ -18,6 +18,7 @@ func (n *Node) finishing(ctx context.Context) (context.Context, context.CancelFu
 	end := context.AfterFunc(ctx, func() {
 		defer stop()
 		defer n.docker.FinishQueries()
+		defer n.leaveDNS()
 		if n.sockets != nil && machineStops(work) {
 			n.bgp.withdrawAtEnd()
 			return

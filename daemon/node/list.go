@@ -45,6 +45,7 @@ func (n *Node) list() []part {
 			set:     func(in *input) { n.dns.Set(in.view, names.Resolvers(in.view, in.host, in.plan)) },
 			applied: func() uint64 { return n.dns.Status().Applied },
 			status:  shown(func() health.Report { return n.dns.Status().Report })},
+		{name: "dns standby", run: n.dnsStandby.Run, status: ifAny(n.dnsStandby.Status)},
 		{name: "blocking", status: ofView(n.dnsSettings.BlockingStatus), handlers: n.names.Handlers},
 		{name: "lb", run: n.lb.Run, once: true, wait: n.lb.Wait, status: shown(n.lb.Status),
 			set:     n.setLB,

@@ -279,6 +279,9 @@ func (n *Node) shut() {
 	if n.db != nil {
 		n.db.Close()
 	}
+	if n.dnsStandby != nil {
+		n.dnsStandby.Close()
+	}
 	n.sockets.Close()
 	if n.lock != nil {
 		n.lock.Close()

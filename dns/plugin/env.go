@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/dns/plugin/packed"
+	"nodenet/dns/precedence"
 	"nodenet/internal/health"
 )
 
@@ -47,6 +49,8 @@ type Env struct {
 	IsNode func(netip.Addr) bool
 	// Clients tells what the cluster knows of addresses now; nil: nothing.
 	Clients func() packed.Clients
+	// Decide asks the table of precedence. For any zone but the cluster's, all names are the world's.
+	Decide func(ctx context.Context, zone string, q precedence.Query) precedence.Decision
 	// Panicked counts and logs a panic of a goroutine that goes on.
 	Panicked func(where string, err any)
 	// LatestTime returns the latest time that is known to have passed, which a wrong clock may be behind. Nil: time.Now.
@@ -83,6 +87,9 @@ func (e Env) Filled() Env {
 	}
 	if e.Clients == nil {
 		e.Clients = func() packed.Clients { return nil }
+	}
+	if e.Decide == nil {
+		e.Decide = func(context.Context, string, precedence.Query) precedence.Decision { return precedence.Decision{} }
 	}
 	if e.LatestTime == nil {
 		e.LatestTime = time.Now

@@ -28,6 +28,14 @@ type ClientResolver struct {
 	Exchange func(context.Context, *wire.Msg) *wire.Msg
 	// Exclusive says that it replaces all upstreams, and not only those of the host's resolv.conf.
 	Exclusive bool
+	// Guards reports whether the client keeps its queries from leaving directly, by a VPN or a kill switch. Then it
+	// replaces all upstreams too. It costs a few system calls, and may be nil.
+	Guards func() bool
+}
+
+// IsGuarded reports whether a query may leave only by the client's own resolver.
+func (q *Query) IsGuarded() bool {
+	return q.Resolver != nil && q.Resolver.Guards != nil && q.Resolver.Guards()
 }
 
 // Router is a plugin that chooses the route of a client. local is the address that the client queries.

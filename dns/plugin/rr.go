@@ -21,6 +21,16 @@ func Address(name string, a netip.Addr, ttl uint32) wire.RR {
 	return &wire.AAAA{Hdr: h, AAAA: a.WithZone("").AsSlice()}
 }
 
+// Addresses returns the records of those addresses that have a type.
+func Addresses(name string, qtype uint16, addrs []netip.Addr, ttl uint32) (rrs []wire.RR) {
+	for _, a := range addrs {
+		if rr := Address(name, a, ttl); rr.Header().Rrtype == qtype {
+			rrs = append(rrs, rr)
+		}
+	}
+	return rrs
+}
+
 // AddressOf returns the address in a record, or the zero value.
 func AddressOf(rr wire.RR) netip.Addr {
 	var a netip.Addr

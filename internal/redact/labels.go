@@ -27,7 +27,7 @@ var settingLabels = sync.OnceValue(func() map[string]hider {
 // another program and may hold a password, such as the command of a backup tool.
 var publicLabels = []string{
 	"app", "app.kubernetes.io/name", "k8s-app", // the usual selectors
-	state.LabelComposeProject, state.LabelComposeService,
+	state.LabelComposeProject, state.LabelComposeService, state.LabelComposeOneOff,
 	"nomad.job", "nomad.group", spec.LabelPod,
 	"cni.nodenet/conf", // the CNI plugin needs it for GC, also when it does not run as root
 }

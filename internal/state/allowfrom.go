@@ -23,6 +23,7 @@ const FeatureAllowFrom = "allow-from"
 const (
 	LabelComposeProject = "com.docker.compose.project"
 	LabelComposeService = "com.docker.compose.service"
+	LabelComposeOneOff  = "com.docker.compose.oneoff"
 )
 
 // AnyProject is every Compose project in an AllowedClient.

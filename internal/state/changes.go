@@ -19,6 +19,8 @@ type Changes struct {
 	Endpoints                                             []Change[EndpointView] // sorted by owner, ID
 	Services                                              []Change[ServiceView]  // sorted by key
 	Policies                                              []Change[spec.Policy]  // sorted by key
+
+	NameClaims []Change[NameClaimView]
 }
 
 // Change is one item before and after. Nil: it was not or is no longer there.
@@ -29,7 +31,7 @@ type Change[T any] struct{ Old, New *T }
 // None reports that nothing changed.
 func (c *Changes) None() bool {
 	return !c.All && !c.Nodes && !c.Networks && !c.Publishes && !c.Names && !c.Ingress && !c.Conflicts && !c.Trust &&
-		!c.DNS && len(c.Endpoints) == 0 && len(c.Services) == 0 && len(c.Policies) == 0
+		!c.DNS && len(c.Endpoints) == 0 && len(c.Services) == 0 && len(c.Policies) == 0 && len(c.NameClaims) == 0
 }
 
 // NodeParts is a set of the parts of a NodeView.
@@ -92,6 +94,7 @@ func (v *View) Since(old *View) *Changes {
 	c := &Changes{Trust: !v.Trust.Equal(&old.Trust), DNS: !sameValue(v.DNS, old.DNS)}
 	policies := false
 	var nodes []NodeID
+	var claims []ID
 	for _, s := range slices.Concat(v.steps[i:], old.steps[j:]) {
 		c.Nodes, c.Networks, c.Publishes = c.Nodes || s.Nodes, c.Networks || s.Networks, c.Publishes || s.Publishes
 		c.Names, c.Ingress, c.Conflicts = c.Names || s.Names, c.Ingress || s.Ingress, c.Conflicts || s.Conflicts
@@ -108,7 +111,9 @@ func (v *View) Since(old *View) *Changes {
 			}
 		}
 		policies, c.Devices, nodes = policies || s.Policies, c.Devices || s.Devices, append(nodes, s.nodes...)
+		claims = append(claims, s.nameClaims...)
 	}
+	c.NameClaims = nameClaimChanges(old, v, claims)
 	slices.Sort(nodes)
 	for _, id := range slices.Compact(nodes) {
 		if was, is := old.NodeByID(id), v.NodeByID(id); was != is {
@@ -147,6 +152,7 @@ type step struct {
 	nodes                                                           []NodeID
 	endpoints                                                       []endpointRef
 	services                                                        []string
+	nameClaims                                                      []ID
 }
 
 // addStep returns the steps with one more, as many of the last as are kept. Comparing all items of a view is
@@ -156,6 +162,7 @@ func addStep(steps []*step, s *step, items int) []*step {
 	out := append(slices.Clone(steps[max(0, len(steps)-keptSteps+1):]), s)
 	refs := 0
 	for i := len(out) - 1; i >= 0; i-- {
+		refs += len(out[i].nameClaims)
 		if refs += len(out[i].endpoints) + len(out[i].services) + len(out[i].nodes); refs > limit {
 			return slices.Clone(out[i+1:])
 		}
@@ -184,6 +191,8 @@ func (v *View) compare(old *View) *Changes {
 			func(a, b *EndpointView) bool { return reflect.DeepEqual(a, b) }),
 		Services: compareTrees(old.services, v.services, byServiceKey, (*ServiceView).shows),
 		Policies: PolicyChanges(old, v),
+		NameClaims: compareTrees(old.nameClaims, v.nameClaims, compareNameClaims,
+			func(a, b *NameClaimView) bool { return sameValue(a, b) }),
 	}
 }
 

@@ -31,10 +31,23 @@ type Container struct {
 	// NoAPI is set with Pending if its runtime had no API to ask. Its labels may never arrive, so only stored policies
 	// close it.
 	NoAPI bool `cbor:"8,keyasint,omitempty"`
+	// Resolver is nil if the container has only the names of the cluster, and no search domain.
+	Resolver *ContainerResolver `cbor:"9,keyasint,omitempty"`
+	// Exposes is set if its image or its runtime declares a port.
+	Exposes bool `cbor:"10,keyasint,omitempty"`
 }
 
-func (c *Container) validate() error {
-	for _, name := range c.Names {
+// ContainerResolver has what else decides the meaning of names in a container.
+type ContainerResolver struct {
+	Networks []string `cbor:"1,keyasint,omitempty"` // of its runtime's own, sorted
+	Links    []string `cbor:"2,keyasint,omitempty"` // aliases of --link
+	Search   []string `cbor:"3,keyasint,omitempty"` // domains
+}
+
+func (c *Container) validate() error { return checkContainerNames(c.Names) }
+
+func checkContainerNames(names []string) error {
+	for _, name := range names {
 		if !word.IsContainerName(name) {
 			return fmt.Errorf("container name %q: want letters, digits, '-', '_' and dots", name)
 		}
@@ -65,6 +78,10 @@ func (e *Endpoint) Called() spec.Called {
 
 // Pending reports whether labels of the endpoint are still to come.
 func (e *Endpoint) Pending() bool { return e.Container != nil && e.Container.Pending }
+
+// IsOneOff reports whether `compose run` has created the container. It has the labels of its Compose service, but
+// neither declares a service or a route, nor is a backend.
+func (e *Endpoint) IsOneOff() bool { return e.Labels[LabelComposeOneOff] == "True" }
 
 // Unproven reports whether services wait for the endpoint's ports; see Container.Unproven.
 func (e *Endpoint) Unproven() bool { return e.Container != nil && e.Container.Unproven }

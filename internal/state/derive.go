@@ -58,6 +58,8 @@ type dirty struct {
 	nodePorts map[nodePort]bool
 	blocks    []edit
 
+	nameClaims []ID
+
 	names, hosts, policies, ingress, publishes []string // keys, in any order and repeated
 	labelPolicies                              []string // likewise
 
@@ -100,6 +102,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.pinsStep()
 	d.devicesStep()
 	d.endpointsStep()
+	d.nameClaimsStep()
 	d.sitesStep()
 	d.servicesStep()
 	d.policiesStep()
@@ -127,6 +130,7 @@ func (v *View) clone() *View {
 	c.explicit = v.explicit.clone()
 	c.protected = v.protected.clone()
 	c.external = v.external.clone()
+	c.nameClaims = v.nameClaims.clone()
 	c.refused, c.invalid, c.sited = v.refused.clone(), v.invalid.clone(), v.sited.clone()
 	return &c
 }

@@ -243,9 +243,9 @@ func (d *derivation) deviceEndpoint(ref endpointRef, n *NodeView) *EndpointView 
 }
 
 // serviceLabels returns the labels by which services select the endpoint. A laptop that a policy admits as app=web
-// must not get the requests of that service.
+// must not get the requests of that service, nor must a one-off container.
 func (e *Endpoint) serviceLabels() map[string]string {
-	if e.Kind == EndpointDevice {
+	if e.Kind == EndpointDevice || e.IsOneOff() {
 		return nil
 	}
 	return e.Labels

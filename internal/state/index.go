@@ -107,7 +107,7 @@ func terms(r *Record, self NodeID) (out []Term) {
 		if v.Container != nil || v.Kind == EndpointDocker {
 			out = append(out, OfContainers)
 		}
-		for label := range v.Labels {
+		for label := range v.serviceLabels() {
 			if strings.HasPrefix(label, "nodenet.io/") {
 				return append(out, WithOwnLabels)
 			}

@@ -78,6 +78,7 @@ func init() { // the functions of the table use the table
 		KindToken:          {cluster, func() value { return new(JoinToken) }, nil},
 		KindHorizon:        {cluster, func() value { return new(Horizon) }, nil},
 		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},
+		KindNameClaim:      {owner, func() value { return new(NameClaim) }, nameClaimChanged},
 		KindReleased:       {owner, func() value { return new(Released) }, nil},
 		KindFixedAddr:      {owner, func() value { return new(FixedAddr) }, nil},
 		KindForeign:        {owner, func() value { return new(Foreign) }, nil},

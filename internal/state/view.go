@@ -83,6 +83,7 @@ type View struct {
 	endpoints  tree[*EndpointView] // by network, address, ID
 	byOwner    tree[*EndpointView] // by owner, ID
 	services   tree[*ServiceView]  // by key
+	nameClaims tree[*NameClaimView]
 
 	deriver *deriver // whose revisions these are; nil: of none
 	steps   []*step  // how it came to be, oldest first
@@ -123,6 +124,7 @@ func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
 	v.endpoints, v.byOwner, v.services = newTree(byPlace), newTree(byOwner), newTree(byServiceKey)
 	v.further, v.sited = newTree(byFurther), newTree(strings.Compare)
 	v.external = newTree(strings.Compare)
+	v.nameClaims = newTree(compareNameClaims)
 	v.noShared = false
 	if v.DNS == nil {
 		v.DNS = new(DNS)

@@ -1,12 +1,8 @@
 // Package dnsredirect keeps the table nodenet-dns in a container's own network namespace. It redirects the queries
-// for Docker's embedded resolver:
+// for Docker's embedded resolver to two sockets in that namespace.
 //
-//	while the lease lasts ──► the daemon's sockets in that namespace
-//	afterwards            ──► the node's resolver address, if a Fallback is set; otherwise Docker's resolver
-//
-// Only the first packet of a flow passes the chains, unless the Fallback has exceptions. Except for Lease.Renew,
-// functions work in the network namespace of the calling thread. See
-// docs/internals/decisions/0014-container-dns.md.
+// Only the first packet of a flow passes the chains. Except for the methods of Probe, functions work in the network
+// namespace of the calling thread. See docs/internals/decisions/0014-container-dns.md.
 package dnsredirect
 
 import (
@@ -16,9 +12,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
-	"time"
 
 	"nodenet/lb/nft"
 
@@ -33,53 +27,24 @@ const TableName = "nodenet-dns"
 
 const family = "ip"
 
-// Redirect sends the queries to the daemon.
-type Redirect struct {
-	// UDP and TCP are the ports of the daemon's sockets at the address of Embedded.
-	UDP, TCP uint16
-	// Lease is how long they get queries after a renewal, in whole seconds; 0: it ends now.
-	Lease time.Duration
-}
+// Redirect has the ports of the sockets at the address of Embedded.
+type Redirect struct{ UDP, TCP uint16 }
 
-// Fallback takes the queries after the lease. With the zero value, Docker's resolver does.
-type Fallback struct {
-	Resolver  netip.Addr
-	Interface string   // that the route to Resolver uses
-	Except    []string // fully qualified names whose UDP queries stay with Docker's resolver
-}
-
-// Apply replaces the redirect. A running lease and the fallback stay.
+// Apply replaces the redirect.
 func (r Redirect) Apply() error {
 	return withConn(func(c *nft.Conn) error {
-		ops := withChains(r.chains())
-		if r.Lease == 0 {
-			ops.Sets = append(ops.Sets, nft.SetOp{Family: family, Table: TableName, Set: flag(lease), Flush: true})
-		}
-		return c.Apply(ops)
-	})
-}
-
-// Apply replaces the fallback.
-func (f Fallback) Apply() error {
-	err := withConn(func(c *nft.Conn) error {
-		old, err := releaseFallback(c, f.Interface)
+		former, err := releaseFallback(c)
 		if err != nil {
 			return err
 		}
-		chains := f.chains()
-		ops := withChains(chains)
-		for _, name := range old {
-			if !slices.ContainsFunc(chains, func(c nft.Chain) bool { return c.Name == name }) {
-				ops.Chains = append(ops.Chains,
-					nft.ChainOp{Family: family, Table: TableName, Chain: nft.Chain{Name: name}, Delete: true})
-			}
+		const size = 16
+		flag := nft.Set{Name: intercepted, Key: []nft.Kind{nft.KindAddr}, Learned: size}
+		ops := nft.Ops{Ensure: []nft.TableSpec{{Family: family, Name: TableName, Sets: []nft.Set{flag}}}, Chains: former}
+		for _, chain := range r.chains() {
+			ops.Chains = append(ops.Chains, nft.ChainOp{Family: family, Table: TableName, Chain: chain, Flush: true})
 		}
 		return c.Apply(ops)
 	})
-	if err != nil || f.Interface == "" {
-		return err
-	}
-	return routeLocalnet(f.Interface, "1") // its guard is in place now
 }
 
 // Exists reports whether the namespace has the table.
@@ -94,7 +59,7 @@ func Exists() (found bool) {
 // Remove deletes the table.
 func Remove() error {
 	return withConn(func(c *nft.Conn) error {
-		if _, err := releaseFallback(c, ""); err != nil {
+		if _, err := releaseFallback(c); err != nil {
 			return err
 		}
 		return c.Apply(nft.Ops{Delete: []nft.TableSpec{{Family: family, Name: TableName}}})
@@ -113,63 +78,50 @@ func withConn(use func(*nft.Conn) error) error {
 	return nil
 }
 
-// withChains returns the transaction that replaces some chains. It creates the table and its sets if they are missing.
-func withChains(chains []nft.Chain) nft.Ops {
-	ops := nft.Ops{Ensure: []nft.TableSpec{{Family: family, Name: TableName, Sets: []nft.Set{flag(lease), flag(intercepted)}}}}
-	for _, c := range chains {
-		ops.Chains = append(ops.Chains, nft.ChainOp{Family: family, Table: TableName, Chain: c, Flush: true})
-	}
-	return ops
-}
-
-func flag(name string) nft.Set {
-	const size = 16 // expired elements count until they are collected
-	return nft.Set{Name: name, Key: []nft.Kind{nft.KindAddr}, Learned: size}
-}
-
-// releaseFallback returns the names of its chains. Of the interfaces that had route_localnet, only keep retains it.
-func releaseFallback(c *nft.Conn, keep string) ([]string, error) {
+// releaseFallback is for the upgrade from 0.4.0, whose containers have further chains. It returns their deletion, and
+// first turns off route_localnet, which only the guard chain of an interface makes safe (CVE-2020-8558).
+func releaseFallback(c *nft.Conn) (deletions []nft.ChainOp, _ error) {
 	names, err := c.ChainNames(family, TableName)
 	if err != nil {
 		return nil, err
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, fallbackPrefix) })
 	for _, name := range names {
-		if link, isGuard := strings.CutPrefix(name, guardPrefix); isGuard && link != keep {
-			if err := routeLocalnet(link, "0"); err != nil {
+		if link, isGuard := strings.CutPrefix(name, "fallback-guard-"); isGuard {
+			err := os.WriteFile("/proc/sys/net/ipv4/conf/"+link+"/route_localnet", []byte("0"), 0)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) { // the container may have left that network
 				return nil, err
 			}
 		}
+		if strings.HasPrefix(name, "fallback-") {
+			deletions = append(deletions, nft.ChainOp{Family: family, Table: TableName, Chain: nft.Chain{Name: name}, Delete: true})
+		}
 	}
-	return names, nil
+	return deletions, nil
 }
 
-// routeLocalnet sets the sysctl without which a query from 127.0.0.1 cannot leave by an interface.
-func routeLocalnet(link, value string) error {
-	err := os.WriteFile("/proc/sys/net/ipv4/conf/"+link+"/route_localnet", []byte(value), 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the container has left that network
-	}
-	return err
-}
+// probes are the destinations of the packets of InForce.
+var probes = netip.MustParsePrefix("127.78.0.0/24")
 
-// renewals are the destinations of the packets that renew a lease.
-var renewals = netip.MustParsePrefix("127.78.0.0/24")
-
-// Lease renews by a packet, which a rule notes and drops. A transaction would cost more, and would interrupt those of
-// the container's own firewall. It is not safe for concurrent use.
-type Lease struct {
+// Probe tests the rules by packets, which they drop. A listing would cost more.
+type Probe struct {
 	Socket *net.UDPConn // at the port Redirect.UDP
 	turn   byte
 }
 
-// Renew extends the lease, and reports whether the rules are still in force.
-func (l *Lease) Renew() bool {
+// InForce reports whether the table is still there. It is not safe for concurrent use.
+func (p *Probe) InForce() bool {
 	// A packet that was not dropped leaves a conntrack entry, by which equal ones would skip the chain.
-	l.turn++
-	to := renewals.Addr().As4()
-	to[3] = l.turn
-	port := l.Socket.LocalAddr().(*net.UDPAddr).AddrPort().Port()
-	_, err := l.Socket.WriteToUDPAddrPort(nil, netip.AddrPortFrom(netip.AddrFrom4(to), port))
+	p.turn++
+	to := probes.Addr().As4()
+	to[3] = p.turn
+	port := p.Socket.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+	return p.isDropped(netip.AddrPortFrom(netip.AddrFrom4(to), port))
+}
+
+// IsDirect reports whether queries would reach Docker's resolver, and not a DNS proxy of the container's own.
+func (p *Probe) IsDirect() bool { return p.isDropped(Embedded) }
+
+func (p *Probe) isDropped(to netip.AddrPort) bool {
+	_, err := p.Socket.WriteToUDPAddrPort(nil, to)
 	return errors.Is(err, unix.EPERM)
 }

@@ -141,6 +141,7 @@ func (c *Attachments) described(sn *state.Snapshot, id string, d *api.Descriptio
 		e.Aliases = slices.DeleteFunc(names.Aliases, func(a string) bool { return slices.Contains(taken[e.Namespace], a) })
 		taken[e.Namespace] = slices.Concat(taken[e.Namespace], []string{d.Name}, e.Aliases)
 		e.Container = describedContainer(e, d)
+		e.Container.Resolver = resolverOf(eps, d)
 		if e.Ready { // otherwise Why is the reason for that
 			e.Why = d.Waits
 		}
@@ -149,6 +150,17 @@ func (c *Attachments) described(sn *state.Snapshot, id string, d *api.Descriptio
 		}
 	}
 	return eps
+}
+
+// resolverOf returns nil for a container that has only the networks of its endpoints, and no link or search domain.
+func resolverOf(eps []*state.Endpoint, d *api.Description) *state.ContainerResolver {
+	own := slices.DeleteFunc(slices.Sorted(maps.Keys(d.NetworkAliases)), func(network string) bool {
+		return slices.ContainsFunc(eps, func(e *state.Endpoint) bool { return e.Network == network })
+	})
+	if len(own)+len(d.Links)+len(d.Search) == 0 {
+		return nil
+	}
+	return &state.ContainerResolver{Networks: own, Links: d.Links, Search: d.Search}
 }
 
 // withCNILabels adds to a container's own labels those that it has from its CNI configuration, which win.
@@ -169,7 +181,7 @@ func describedContainer(e *state.Endpoint, d *api.Description) *state.Container 
 	now := &state.Container{
 		Names: word.ContainerNames(d.Names, d.NetworkAliases[e.Network]), Netns: cmp.Or(d.Netns, was.Netns),
 		Pending: was.Pending && d.MoreLabels, Stopping: d.Stopping && d.Waits == "",
-		Unproven: !d.Checked, Accepted: was.Accepted,
+		Unproven: !d.Checked, Accepted: was.Accepted, Exposes: d.Exposes,
 	}
 	switch {
 	case was.Stopping && !d.Stopping: // it runs on, but may have closed its ports

@@ -12,6 +12,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/dns"
+	"nodenet/dns/precedence"
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
@@ -89,7 +91,7 @@ func (c *Names) searchNames(q api.DNSQuery) []string {
 	return append(names, full)
 }
 
-// searchList returns what nodenet gave a client for its resolv.conf. DHCP has no option for ndots.
+// searchList returns what a client has in its resolv.conf. DHCP has no option for ndots.
 func (c *Names) searchList(client netip.Addr) (search []string, ndots int) {
 	v := c.Store.Snapshot().View()
 	at := v.EndpointsAt(client)
@@ -97,6 +99,9 @@ func (c *Names) searchList(client netip.Addr) (search []string, ndots int) {
 		return nil, 1
 	}
 	e := at[0]
+	if e.Kind == state.EndpointDocker { // Docker writes its resolv.conf
+		return precedence.ClientOf(v, e).Search, 0
+	}
 	search = dns.WorkloadConfig(dns.ClusterZone(c.Config.Servers), e.Namespace, netip.Addr{}).Search
 	if !e.Lease && !e.Leases() {
 		return search, workloadNdots

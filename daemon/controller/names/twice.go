@@ -28,7 +28,7 @@ func Status(v *state.View) (r health.Report) {
 	shared := map[string][]string{} // the names of each group of containers
 	for name, all := range holders {
 		if !slices.ContainsFunc(all, func(e *state.EndpointView) bool { return e.Owner != all[0].Owner }) ||
-			oneService(v, all) {
+			oneService(v, all) || areWorkers(all) {
 			continue
 		}
 		var who []string
@@ -48,11 +48,22 @@ func Status(v *state.View) (r health.Report) {
 		list = append(list[:3], fmt.Sprintf("and %d more", len(list)-3))
 	}
 	if len(list) > 0 {
-		r.Add(nameShared, "", "containers on different nodes have one name, so a client may get any of them: "+
+		r.Add(nameShared, "", "containers on different nodes have one name, so clients may get different ones: "+
 			strings.Join(list, "; "),
 			"rename them or their Compose project, or make them backends of one service with the label "+state.LabelService)
 	}
 	return r
+}
+
+// areWorkers reports whether the endpoints are replicas of one Compose service that has no port, and so no clients.
+func areWorkers(all []*state.EndpointView) bool {
+	first := all[0].Labels
+	return !slices.ContainsFunc(all, func(e *state.EndpointView) bool {
+		isReplica := first[state.LabelComposeProject] != "" &&
+			e.Labels[state.LabelComposeProject] == first[state.LabelComposeProject] &&
+			e.Labels[state.LabelComposeService] == first[state.LabelComposeService]
+		return !isReplica || e.Container != nil && e.Container.Exposes
+	})
 }
 
 // oneService reports whether some service selects all the endpoints.

@@ -196,6 +196,9 @@ func standIns(v *state.View) []netip.Addr {
 	return addrs
 }
 
+// AllFallbackAddrs returns the addresses of FallbackResolvers.
+func AllFallbackAddrs(v *state.View) []netip.Addr { return standIns(v) }
+
 // FallbackResolvers returns the nodes that answer this node's workloads while its daemon is down.
 func FallbackResolvers(v *state.View) []*state.NodeView {
 	_, nodes := fallbacks(v)

@@ -62,7 +62,8 @@ func (sp *Space) leave(ctx context.Context, d *api.Departure) (err error) {
 			}
 		}
 		ops := slices.Concat(deletions[state.Block](sn, sp.Self), deletions[spec.Service](sn, sp.Self),
-			deletions[spec.Network](sn, sp.Self), deletions[state.Released](sn, sp.Self))
+			deletions[spec.Network](sn, sp.Self), deletions[state.Released](sn, sp.Self),
+			deletions[state.NameClaim](sn, sp.Self))
 		self, ok := state.Lookup[state.Node](sn, state.SelfID(sp.Self))
 		if !ok {
 			return nil, fmt.Errorf("leave: own node record is missing")

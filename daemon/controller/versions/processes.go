@@ -64,6 +64,8 @@ func describe(command, pid string, daemonToo bool) (what, fix string) {
 			return "the ingress", restartDaemon
 		}
 		return "the ingress", "it ends with its last request, or at once with `systemctl kill -s INT nodenet-web-entry`"
+	case "dns-standby":
+		return "the DNS standby", restartDaemon
 	case "wireguard":
 		return "WireGuard", "run `kill " + pid + "`: encrypted traffic pauses until the daemon has started it again"
 	case "table-guard":
@@ -89,7 +91,7 @@ func commandOf(pid int) (string, bool) {
 		return "run", true
 	}
 	for _, arg := range strings.Split(string(line), "\x00")[1:] {
-		if slices.Contains([]string{"web-entry", "wireguard", "table-guard", "uplink-guard", "ui", "stdio"}, arg) {
+		if slices.Contains([]string{"web-entry", "dns-standby", "wireguard", "table-guard", "uplink-guard", "ui", "stdio"}, arg) {
 			return arg, true
 		}
 	}

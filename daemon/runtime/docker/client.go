@@ -148,9 +148,11 @@ type ipamPool struct{ Subnet string }
 
 // container is a container as Docker has it.
 type container struct {
-	ID    string `json:"Id"`
-	Name  string // with a slash before it
-	State struct {
+	ID             string `json:"Id"`
+	Name           string // with a slash before it
+	Created        time.Time
+	ResolvConfPath string
+	State          struct {
 		Pid    int
 		Status string
 		Paused bool

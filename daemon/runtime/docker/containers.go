@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -19,6 +20,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/runtime/crash"
+	"nodenet/dns"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -40,7 +42,7 @@ type runtime struct {
 	describe   func(ctx context.Context, id string, d api.Description) error
 	readAll    func(context.Context) error // calls read for every container that may be attached
 	crashes    *crash.Crashes
-	seen       func(id string, c *container) // gets each one that is read, or nil if it does not run; may be nil
+	listed     func() // is called after each list of all containers; may be nil
 }
 
 // containers gives the attachments of one runtime their names, labels and state. Events only say which
@@ -55,6 +57,15 @@ type containers struct {
 
 	traefik traefikLabels
 	hosts   hostEndpoints
+
+	directory   directory
+	clusterZone func() string
+	relist      chan struct{} // wakes runClaims
+	unseen      atomic.Int32  // events whose containers are still being read
+
+	claiming sync.Mutex      // orders the writes of claims, and guards the next two
+	claimed  bool            // this process has compared them once
+	unread   map[string]bool // by name: containers that could not be read, and keep their claims
 
 	mu       sync.Mutex
 	known    map[string]*tracked // by the runtime's ID
@@ -76,10 +87,12 @@ type tracked struct {
 }
 
 func newContainers(env controller.Env, c *client, r runtime) *containers {
-	if r.seen == nil {
-		r.seen = func(string, *container) {}
+	if r.listed == nil {
+		r.listed = func() {}
 	}
 	cs := &containers{Env: env, runtime: r, client: c, wake: make(chan struct{}, 1), known: map[string]*tracked{}}
+	cs.relist = make(chan struct{}, 1)
+	cs.clusterZone = sync.OnceValue(func() string { return dns.ClusterZone(env.Config.Servers) })
 	cs.down = make(chan struct{}, 1)
 	cs.traefik.wake = make(chan struct{}, 1)
 	cs.hosts.wake = make(chan struct{}, 1)
@@ -191,6 +204,17 @@ func (cs *containers) track(id string) *tracked {
 	return cs.known[id]
 }
 
+// found and lost are called when the runtime's events begin and end.
+func (cs *containers) found() {
+	reconcile.Wake(cs.wake)
+	reconcile.Wake(cs.relist)
+}
+
+func (cs *containers) lost() {
+	cs.directory.setLost()
+	reconcile.Wake(cs.relist)
+}
+
 // event takes up an event without waiting for anything.
 func (cs *containers) event(ctx context.Context, e event) {
 	cs.noteLifecycle(ctx, e)
@@ -198,7 +222,7 @@ func (cs *containers) event(ctx context.Context, e event) {
 	case "network connect", "network disconnect": // Podman has the container as the actor
 		cs.readSoon(ctx, cmp.Or(e.Actor.Attributes["container"], e.Actor.ID))
 	case "container start", "container rename", "container health_status", "container pause", "container unpause",
-		"container die", "container died":
+		"container die", "container died", "container create", "container destroy", "container remove":
 		cs.readSoon(ctx, e.Actor.ID)
 	case "container kill":
 		if signal, err := strconv.Atoi(e.Actor.Attributes["signal"]); err == nil {
@@ -212,6 +236,8 @@ func (cs *containers) background(ctx context.Context, f func() error) {
 	cs.work.Go(func() {
 		cs.Part.Do(func() {
 			if err := f(); err != nil && ctx.Err() == nil {
+				cs.directory.setLost()
+				reconcile.Wake(cs.relist)
 				reconcile.Wake(cs.wake)
 			}
 		})
@@ -223,7 +249,15 @@ func (cs *containers) readSoon(ctx context.Context, id string) {
 	defer cs.mu.Unlock()
 	if t := cs.track(id); !t.queued {
 		t.queued = true
-		cs.background(ctx, func() error { _, err := cs.read(ctx, id); return err })
+		cs.unseen.Add(1)
+		cs.background(ctx, func() error {
+			defer cs.unseen.Add(-1)
+			_, err := cs.read(ctx, id)
+			if cs.directory.isRemoved(id) {
+				reconcile.Wake(cs.relist)
+			}
+			return err
+		})
 	}
 }
 
@@ -254,17 +288,23 @@ func (cs *containers) read(ctx context.Context, id string) (attachment string, _
 	var c container
 	err := cs.client.call(ctx, http.MethodGet, "/containers/"+id+"/json", nil, nil, &c)
 	cs.noteRead()
-	if statusOf(err) == http.StatusNotFound || err == nil && c.State.Pid == 0 {
-		cs.seen(id, nil)
+	switch {
+	case statusOf(err) == http.StatusNotFound:
+		cs.directory.set(id, nil)
+	case err != nil:
+		return "", fmt.Errorf("inspect container %s: %w", short(id), err)
+	default:
+		cs.directory.set(id, &c)
+	}
+	if cs.syncClaims(ctx) != nil { // before the description, by which the table of precedence begins to rely on them
+		reconcile.Wake(cs.relist)
+	}
+	if c.State.Pid == 0 {
 		cs.mu.Lock()
 		defer cs.mu.Unlock()
 		t.unattached = false
 		return "", nil
 	}
-	if err != nil {
-		return "", fmt.Errorf("inspect container %s: %w", short(id), err)
-	}
-	cs.seen(id, &c)
 	cs.mu.Lock()
 	if t.last != nil && t.last.State.Pid != c.State.Pid {
 		clear(t.signals) // they were for its last run
@@ -311,6 +351,7 @@ func (cs *containers) write(ctx context.Context, t *tracked) error {
 	if !cs.isAttached(c) {
 		return nil
 	}
+	d.Search = c.searchDomains(cs.clusterZone())
 	if err := cs.addTranslated(ctx, c, d.Labels); err != nil {
 		return fmt.Errorf("read Traefik's labels of container %s: %w", c.name(), err)
 	}

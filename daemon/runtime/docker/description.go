@@ -3,6 +3,7 @@ package docker
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,33 +13,71 @@ import (
 
 	"nodenet/api"
 	"nodenet/config/usertext"
+	"nodenet/dns/plugin"
+	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
 
 func (c *container) name() string { return strings.TrimPrefix(c.Name, "/") }
 
+// ownNames are those on all networks, as in Docker's resolver. Without --hostname, the host name is the short ID.
+// A one-off container has the host name and the aliases of its Compose service, and must not get its traffic.
+func (c *container) ownNames() []string {
+	if isOneOff(c.Config.Labels) {
+		return word.ContainerNames([]string{c.name(), short(c.ID)})
+	}
+	return word.ContainerNames([]string{c.name(), c.Config.Hostname, short(c.ID)})
+}
+
+func (c *container) aliasesOn(network string) []string {
+	if isOneOff(c.Config.Labels) {
+		return nil
+	}
+	return c.NetworkSettings.Networks[network].Aliases
+}
+
+func (c *container) namesOn(network string) []string {
+	return word.ContainerNames(c.ownNames(), slices.Sorted(slices.Values(c.aliasesOn(network))))
+}
+
+// searchDomains returns those of a container that are not the cluster's.
+func (c *container) searchDomains(clusterZone string) (domains []string) {
+	file, _ := plugin.ReadResolvConf(c.ResolvConfPath) // without the file it has none
+	for _, domain := range file.Search {
+		if domain != "." && !plugin.InZone(clusterZone+".", domain) {
+			domains = append(domains, strings.TrimSuffix(domain, "."))
+		}
+	}
+	return domains
+}
+
 // description is what the runtime's answer says of a container that runs.
 func description(c *container) api.Description {
 	d := api.Description{Name: word.AsLabel(c.Name), Labels: map[string]string{},
-		// As in Docker's own resolver. Without --hostname, the host name is the short ID.
-		Names:          word.ContainerNames([]string{c.name(), c.Config.Hostname, short(c.ID)}),
+		Names: c.ownNames(), Exposes: len(c.Config.ExposedPorts) > 0,
 		NetworkAliases: map[string][]string{},
 		Netns:          fmt.Sprintf("/proc/%d/ns/net", c.State.Pid), Stopping: c.State.Status == "stopping"}
 	isID := func(name string) bool { return name == short(c.ID) }
-	if host := c.Config.Hostname; word.IsLabel(host) && !isID(host) {
+	if host := c.Config.Hostname; word.IsLabel(host) && !isID(host) && !isOneOff(c.Config.Labels) {
 		d.Aliases = []string{host}
 	}
 	for name, n := range c.NetworkSettings.Networks {
-		d.NetworkAliases[name] = slices.DeleteFunc(slices.Sorted(slices.Values(n.Aliases)), isID)
+		d.NetworkAliases[name] = slices.DeleteFunc(slices.Sorted(slices.Values(c.aliasesOn(name))), isID)
+		for _, link := range n.Links { // NAME[:ALIAS]
+			d.Links = append(d.Links, strings.ToLower(path.Base(link[strings.IndexByte(link, ':')+1:])))
+		}
 	}
+	slices.Sort(d.Links)
 	for k, v := range c.Config.Labels {
-		if !isNoise(k) {
+		if !isNoise(k) || k == state.LabelComposeOneOff && isOneOff(c.Config.Labels) {
 			d.Labels[usertext.Trim(k)] = usertext.Trim(v)
 		}
 	}
 	h := c.State.Health
 	d.Checked = h != nil && h.Status != "" && h.Status != "none" // Podman has an empty one
 	switch {
+	case isOneOff(c.Config.Labels):
+		d.Waits = "it is a one-off container" // for nodes of the last release, which would select it
 	case c.State.Paused:
 		d.Waits = "it is paused"
 	case d.Checked && h.Status != "healthy":

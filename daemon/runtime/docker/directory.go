@@ -3,69 +3,75 @@ package docker
 import (
 	"maps"
 	"net/netip"
-	"path"
 	"reflect"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	wire "github.com/miekg/dns"
 
 	"nodenet/daemon/runtime/docker/dnsproxy"
+	"nodenet/internal/state"
 )
 
-// directory has the names of all running containers, by which a proxy knows what Docker's resolver has. The zero value
-// is empty, and safe for concurrent use.
+// directory has the names of all containers of one runtime, running or not. The zero value is empty, and safe for
+// concurrent use.
 type directory struct {
 	mu       sync.Mutex
 	entries  map[string]entry         // by container
-	networks map[string]dockerNetwork // by name
+	networks map[string]dockerNetwork // by name; only Docker's
+	servers  []netip.Addr             // of containers without --dns
 	complete bool                     // all containers have been read once
-	lost     bool                     // dockerd has ended since they were last read
+	lost     bool                     // the runtime has ended since they were last read
+	rev      uint64                   // of the cluster state, after the last change of the claims
+	dirty    bool                     // entries have changed since then
 
 	// These are derived on demand.
 	facts   map[string]*dnsproxy.Facts // by sandbox
 	zones   map[string]map[string]bool // by network
 	changed chan struct{}
+
+	noted func() // is called after each change, and must not block; may be nil
 }
 
-// entry is one container. Its names are lower-case and fully qualified.
+// entry is one container.
 type entry struct {
-	sandbox    string
+	name       string
+	created    time.Time
+	removed    bool // see set
+	labels     map[string]string
+	sandbox    string                // empty: it does not run
 	ownServers []netip.Addr          // --dns
 	on         map[string]membership // by network
 }
 
 type membership struct {
-	given, generated []string // other containers resolve these
-	links            []string // it alone resolves these
+	names []string // as the user wrote them
+	addrs []netip.Addr
+}
+
+// hasNames reports whether a runtime resolves names on a network. Its default one has none.
+func hasNames(network string) bool {
+	return !slices.Contains([]string{"bridge", "podman", "host", "none"}, network)
 }
 
 func entryOf(c *container) entry {
-	e := entry{sandbox: short(c.NetworkSettings.SandboxID), ownServers: parseAddrs(c.HostConfig.DNS), on: map[string]membership{}}
+	d := description(c)
+	e := entry{name: c.name(), created: c.Created, labels: d.Labels, ownServers: parseAddrs(c.HostConfig.DNS),
+		on: map[string]membership{}}
+	if c.State.Pid != 0 {
+		e.sandbox = short(c.NetworkSettings.SandboxID)
+	}
 	for network, n := range c.NetworkSettings.Networks {
-		if network == "bridge" { // the default one has no names
-			continue
-		}
-		var m membership
-		for _, name := range append([]string{c.name(), c.Config.Hostname, short(c.ID)}, n.Aliases...) {
-			if name == short(c.ID) {
-				m.generated = append(m.generated, wire.CanonicalName(name))
-			} else if name != "" {
-				m.given = append(m.given, wire.CanonicalName(name))
-			}
-			m.generated = append(m.generated, wire.CanonicalName(name+"."+network))
-		}
-		for _, address := range []string{n.IPAddress, n.GlobalIPv6Address} {
-			if reverse, err := wire.ReverseAddr(address); err == nil {
-				m.generated = append(m.generated, reverse)
-			}
-		}
-		for _, link := range n.Links { // NAME[:ALIAS]
-			alias := path.Base(link[strings.IndexByte(link, ':')+1:])
-			m.links = append(m.links, wire.CanonicalName(alias), wire.CanonicalName(alias+"."+network))
+		m := membership{names: c.namesOn(network)}
+		if c.State.Pid != 0 {
+			m.addrs = parseAddrs([]string{n.IPAddress, n.GlobalIPv6Address})
 		}
 		e.on[network] = m
+	}
+	if strings.HasPrefix(c.HostConfig.NetworkMode, "container:") { // Podman shows the networks of its pod
+		e.on = nil
 	}
 	return e
 }
@@ -76,24 +82,37 @@ func (d *directory) invalidate() {
 		close(d.changed)
 	}
 	d.changed = nil
+	if d.noted != nil {
+		d.noted()
+	}
 }
 
-// set notes a container; nil: it does not run.
+// set notes a container. One that was removed (nil) counts as stopped until prune: its successor may not be read yet.
 func (d *directory) set(id string, c *container) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	before, known := d.entries[id]
+	now := before
+	switch {
+	case c != nil:
+		now = entryOf(c)
+	case known:
+		now.removed = true
+		now.sandbox = ""
+		now.on = map[string]membership{}
+		for network, m := range before.on {
+			now.on[network] = membership{names: m.names}
+		}
+	}
+	if reflect.DeepEqual(before, now) {
+		return
+	}
 	if d.entries == nil {
 		d.entries = map[string]entry{}
 	}
-	before := d.entries[id]
-	if c == nil {
-		delete(d.entries, id)
-	} else {
-		d.entries[id] = entryOf(c)
-	}
-	if !reflect.DeepEqual(before, d.entries[id]) {
-		d.invalidate()
-	}
+	d.entries[id] = now
+	d.dirty = true
+	d.invalidate()
 }
 
 func (d *directory) setNetworks(byName map[string]dockerNetwork) {
@@ -105,37 +124,93 @@ func (d *directory) setNetworks(byName map[string]dockerNetwork) {
 	}
 }
 
-func (d *directory) setComplete() {
+func (d *directory) setServers(servers []netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.complete || d.lost {
-		d.complete = true
-		d.lost = false
+	if !slices.Equal(d.servers, servers) {
+		d.servers = servers
 		d.invalidate()
 	}
+}
+
+func (d *directory) setRev(rev uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.rev = rev
+	d.invalidate()
 }
 
 func (d *directory) setLost() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lost = true
-	d.invalidate()
 }
 
-// outdated returns the containers whose entries do not fit Docker's list of running ones.
-func (d *directory) outdated(running []listed) (ids []string) {
+func (d *directory) isCurrent() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	left := maps.Clone(d.entries)
-	for _, c := range running {
-		networks := maps.Clone(c.NetworkSettings.Networks)
-		delete(networks, "bridge")
-		if !maps.EqualFunc(networks, left[c.ID].on, func(struct{}, membership) bool { return true }) {
+	return d.complete && !d.lost && !d.dirty
+}
+
+func (d *directory) isRemoved(id string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.entries[id].removed
+}
+
+// known returns the IDs of all entries.
+func (d *directory) known() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Collect(maps.Keys(d.entries))
+}
+
+// outdated returns the containers of the runtime's list whose entries do not fit it.
+func (d *directory) outdated(all []summary) (ids []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, c := range all {
+		e, known := d.entries[c.ID]
+		networks := slices.Collect(maps.Keys(c.NetworkSettings.Networks))
+		if c.State == "dead" || !known && !slices.ContainsFunc(networks, hasNames) { // Docker often cannot inspect dead ones
+			continue
+		}
+		fits := known && e.name == c.name() && len(e.on) == len(networks)
+		for network, n := range c.NetworkSettings.Networks {
+			m, has := e.on[network]
+			fits = fits && has && (c.isStopped() && m.addrs == nil || isFirst(m.addrs, n.IPAddress))
+		}
+		if !fits {
 			ids = append(ids, c.ID)
 		}
-		delete(left, c.ID)
 	}
-	return slices.AppendSeq(ids, maps.Keys(left))
+	return ids
+}
+
+func isFirst(addrs []netip.Addr, text string) bool {
+	return len(addrs) == 0 && text == "" || len(addrs) > 0 && addrs[0].String() == text
+}
+
+// prune drops those of some containers that a later list of the runtime lacks. All that it has were read.
+func (d *directory) prune(ids []string, all []summary) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	exists := map[string]bool{}
+	for _, c := range all {
+		exists[c.ID] = true
+	}
+	before := len(d.entries)
+	for _, id := range ids {
+		if !exists[id] {
+			delete(d.entries, id)
+		}
+	}
+	if len(d.entries) != before || !d.complete {
+		d.invalidate()
+	}
+	d.complete = true
+	d.lost = false
+	d.dirty = true
 }
 
 // nameServers returns those of each sandbox: its own, or else the default ones.
@@ -172,38 +247,42 @@ func (d *directory) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 }
 
 func (d *directory) derive(e entry) *dnsproxy.Facts {
-	links := map[string]bool{}
-	f := &dnsproxy.Facts{OwnServers: len(e.ownServers) > 0, Restarting: d.lost, Names: []map[string]bool{links}}
-	for network, m := range e.on {
-		for _, name := range m.links {
-			links[name] = true
-		}
-		f.Names = append(f.Names, d.zone(network))
+	f := &dnsproxy.Facts{Servers: d.servers, OwnServers: len(e.ownServers) > 0, Names: []map[string]bool{}, Rev: d.rev}
+	if f.OwnServers {
+		f.Servers = e.ownServers
+	}
+	for _, network := range slices.Sorted(maps.Keys(e.on)) {
+		f.Addrs = append(f.Addrs, e.on[network].addrs...)
 		f.Incomplete = f.Incomplete || d.networks[network].Scope == "swarm"
-		f.Foreign = append(f.Foreign, m.links...)
-		if d.networks[network].Driver == Driver {
-			continue
-		}
-		for _, other := range d.entries {
-			f.Foreign = append(f.Foreign, other.on[network].given...)
+		if hasNames(network) {
+			f.Names = append(f.Names, d.zone(network))
 		}
 	}
-	slices.Sort(f.Foreign)
-	f.Foreign = slices.Compact(f.Foreign)
-	// The rules take only the first ones, and programs use `db` rather than `shop-db-1`.
-	slices.SortStableFunc(f.Foreign, func(a, b string) int { return len(a) - len(b) })
 	return f
 }
 
-// zone returns all names on a network.
+// zone returns all names that Docker resolves on a network.
 func (d *directory) zone(network string) map[string]bool {
-	if d.zones[network] == nil {
-		d.zones[network] = map[string]bool{}
-		for _, e := range d.entries {
-			for _, name := range slices.Concat(e.on[network].given, e.on[network].generated) {
-				d.zones[network][name] = true
+	if d.zones[network] != nil {
+		return d.zones[network]
+	}
+	zone := map[string]bool{}
+	for _, e := range d.entries {
+		m := e.on[network]
+		for _, a := range m.addrs {
+			reverse, _ := wire.ReverseAddr(a.String()) // it is an address
+			zone[strings.TrimSuffix(reverse, ".")] = true
+		}
+		for _, name := range m.names {
+			if e.sandbox != "" {
+				zone[strings.ToLower(name)] = true
+				zone[strings.ToLower(name+"."+network)] = true
 			}
 		}
 	}
-	return d.zones[network]
+	d.zones[network] = zone
+	return zone
 }
+
+// isOneOff reports whether `compose run` has created a container.
+func isOneOff(labels map[string]string) bool { return labels[state.LabelComposeOneOff] == "True" }

@@ -113,7 +113,6 @@ type Docker struct {
 	starts    starts
 
 	proxies   *dnsproxy.Proxies
-	directory directory
 	inherited []string // sandboxes at the start
 
 	mu        sync.Mutex
@@ -144,7 +143,7 @@ func New(o Options) *Docker {
 	d.containers = newContainers(o.Env, d.client, runtime{
 		name: "Docker", kind: state.EndpointDocker, describe: d.describe, readAll: d.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
-		seen:       d.directory.set,
+		listed:     d.readServers,
 		fix:        "let dockerd listen on " + d.client.socket,
 	})
 	if o.DNS != nil {
@@ -183,7 +182,7 @@ func (d *Docker) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.networks.Run(ctx) })
 	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep, d.noteUses, d.runProxies,
-		d.containers.runTraefik, d.containers.runHosts, restarter{Env: d.Env, client: d.client}.run} {
+		d.containers.runClaims, d.containers.runTraefik, d.containers.runHosts, restarter{Env: d.Env, client: d.client}.run} {
 		g.Go(func() error { return d.Part.Loop(ctx, run) })
 	}
 	return g.Wait()

@@ -1,7 +1,6 @@
 package docker
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -24,7 +22,7 @@ func (d *Docker) follow(ctx context.Context) error {
 	defer d.containers.work.Wait()
 	d.client.follow(ctx, func() {
 		d.following.Store(true)
-		reconcile.Wake(d.containers.wake)
+		d.containers.found()
 		d.started()
 	}, func(e event) {
 		if e.Action == "start" {
@@ -40,7 +38,7 @@ func (d *Docker) follow(ctx context.Context) error {
 		}
 	}, func(err error) {
 		d.following.Store(false)
-		d.directory.setLost()
+		d.containers.lost()
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.version != "" {
@@ -111,7 +109,7 @@ func (d *Docker) readAll(ctx context.Context) error {
 	if err := d.greet(ctx); err != nil {
 		return err
 	}
-	return cmp.Or(d.readAttached(ctx), d.readNames(ctx))
+	return d.readAttached(ctx)
 }
 
 // readAttached describes all containers. It detaches those that ended while this daemon did not answer dockerd,

@@ -105,7 +105,7 @@ func (cs *containers) noteLifecycle(ctx context.Context, e event) {
 	c := cmp.Or(t.last, new(container))
 	w := crash.Workload{Kind: cs.kind, Name: cmp.Or(attrs["name"], c.name()), Ephemeral: c.HostConfig.AutoRemove,
 		Service: cmp.Or(crash.ServiceOf(attrs), crash.ServiceOf(c.Config.Labels))}
-	if w.Service == "" || attrs["com.docker.compose.oneoff"] == "True" { // `compose run` copies the service's labels
+	if w.Service == "" || isOneOff(attrs) { // `compose run` copies the service's labels
 		return
 	}
 	podman := cs.kind == state.EndpointPodman

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/netip"
 	"path"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	"nodenet/config"
 	"nodenet/daemon/runtime/docker/dnsproxy"
 	"nodenet/daemon/runtime/setup"
+	"nodenet/dns/plugin/forward"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/lb/dnsredirect"
@@ -47,6 +47,26 @@ type joined struct {
 	docker *Docker
 }
 
+// Joined describes the containers that have joined a network.
+func (d *Docker) Joined() dnsproxy.Containers { return joined{&d.containers.directory, d} }
+
+// Sandboxes returns those of the containers that have a DNS proxy.
+func (d *Docker) Sandboxes() []string { return d.proxies.Sandboxes() }
+
+// IsCurrent implements dnsproxy.Containers.
+func (j joined) IsCurrent() bool { return j.docker.containers.unseen.Load() == 0 && j.isCurrent() }
+
+// Policed implements dnsproxy.Containers.
+func (j joined) Policed(sandbox string) (addrs []netip.Addr) {
+	sn := j.docker.Store.Snapshot()
+	for _, e := range j.docker.interfaces(sn, sandbox) {
+		if isolation := sn.View().IsolationOf(e, spec.Egress); isolation.Any() {
+			addrs = append(addrs, e.Addrs...)
+		}
+	}
+	return addrs
+}
+
 // Address returns that of the interface with the route to the resolver.
 func (j joined) Address(sandbox string) (a netip.Addr) {
 	sn := j.docker.Store.Snapshot()
@@ -66,7 +86,8 @@ func (j joined) Address(sandbox string) (a netip.Addr) {
 
 // openProxies notes the containers of the previous process now. One that has left since must lose its rules too.
 func (d *Docker) openProxies() {
-	d.proxies = dnsproxy.New(*d.DNS, joined{&d.directory, d}, d.Part)
+	d.proxies = dnsproxy.New(*d.DNS, d.Joined(), d.Part)
+	d.containers.directory.noted = d.DNS.Noted
 	for _, e := range d.containers.attached() {
 		d.inherited = append(d.inherited, spec.AttachmentID(e.ID))
 	}
@@ -100,18 +121,16 @@ func (d *Docker) noteLeft(sandbox string) {
 // FinishQueries responds to the containers' pending queries, while the DNS server still runs.
 func (d *Docker) FinishQueries() { d.proxies.Close() }
 
-// readNames makes up for lost events, and for those before the daemon's start.
-func (d *Docker) readNames(ctx context.Context) error {
+// readServers notes those to which Docker forwards the queries of containers without --dns.
+func (d *Docker) readServers() {
 	if d.proxies == nil {
-		return nil
+		return
 	}
-	var running []listed
-	if err := d.client.call(ctx, http.MethodGet, "/containers/json", nil, nil, &running); err != nil {
-		return fmt.Errorf("list containers: %w", err)
+	servers := setup.DockerDNS("/")
+	if len(servers) == 0 {
+		servers = forward.HostNameservers()
 	}
-	d.containers.readEach(ctx, d.directory.outdated(running)) // one that hangs stays outdated
-	d.directory.setComplete()
-	return nil
+	d.containers.directory.setServers(servers)
 }
 
 // NameScope says which containers resolve the cluster's names; empty: Docker does not run.
@@ -142,6 +161,7 @@ func (d *Docker) reportNames(r *health.Report) {
 		}
 	}
 	d.reportHiddenServers(r)
+	d.reportDeniedServers(r)
 	d.mu.Lock()
 	reason := setupReason(d.version)
 	d.mu.Unlock()
@@ -150,16 +170,31 @@ func (d *Docker) reportNames(r *health.Report) {
 	}
 }
 
+// ReleaseNames returns all containers to Docker's resolver. It does not need Docker's API.
+func ReleaseNames() error {
+	_, err := removeRedirects(sandboxPaths())
+	return err
+}
+
+func sandboxPaths() []string {
+	paths, _ := filepath.Glob(defaultSandboxes + "/*") // the pattern is valid
+	return paths
+}
+
 // CleanupNames returns all containers to Docker's resolver, while the daemon with the control socket does not run.
 func CleanupNames(ctx context.Context, control string) (done []string, _ error) {
 	var paths []string
 	if control == config.DefaultSocket { // with live-restore, containers run without Docker's API
-		paths, _ = filepath.Glob(defaultSandboxes + "/*")
+		paths = sandboxPaths()
 	}
 	running, _ := NewEngine(control).Running(ctx) // Cleanup reports an API that fails
 	for _, c := range running {
 		paths = append(paths, fmt.Sprintf("/proc/%d/ns/net", c.PID))
 	}
+	return removeRedirects(paths)
+}
+
+func removeRedirects(paths []string) (done []string, _ error) {
 	var errs []error
 	for _, netns := range paths {
 		removed, err := dnsproxy.Cleanup(netns)

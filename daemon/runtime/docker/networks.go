@@ -72,7 +72,7 @@ func (d *Docker) applyNetworks(ctx context.Context, _ []spec.Network, _ reconcil
 	for _, n := range list {
 		p.have[n.Name] = n
 	}
-	d.directory.setNetworks(maps.Clone(p.have))
+	d.containers.directory.setNetworks(maps.Clone(p.have))
 	if err := d.Bridges.set(list); err != nil {
 		d.Log.Warn("after a reboot, the first queries of Docker's containers may go to the host's upstreams", "err", err)
 	}

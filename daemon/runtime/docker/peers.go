@@ -8,9 +8,12 @@ import (
 	"slices"
 	"sync"
 
+	"golang.org/x/sys/unix"
+
 	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/health"
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
@@ -100,7 +103,7 @@ func (d *Docker) reportHiddenServers(r *health.Report) {
 		return
 	}
 	sn := d.Store.Snapshot()
-	servers := d.directory.nameServers(d.defaultServers())
+	servers := d.containers.directory.nameServers(d.defaultServers())
 	for _, e := range attached {
 		nw, ok := d.Network(sn, e.Network)
 		for _, server := range servers[spec.AttachmentID(e.ID)] {
@@ -112,5 +115,34 @@ func (d *Docker) reportHiddenServers(r *health.Report) {
 		}
 	}
 }
+
+// reportDeniedServers names the containers whose egress policy denies all their servers of --dns.
+func (d *Docker) reportDeniedServers(r *health.Report) {
+	v := d.Store.Snapshot().View()
+	if len(v.Policies) == 0 {
+		return
+	}
+	own := d.containers.directory.nameServers(nil)
+	for _, e := range d.containers.attached() {
+		servers := own[spec.AttachmentID(e.ID)]
+		isolation := v.IsolationOf(e, spec.Egress)
+		isAllowed := func(server netip.Addr) bool {
+			flow := state.PolicyFlow{Peer: server, Protocol: unix.IPPROTO_UDP, Port: 53}
+			if at := v.EndpointsAt(server); len(at) > 0 {
+				flow.PeerWorkload = at[0]
+				flow.Destination = at[0]
+			}
+			// A VIP is judged by its backends, and the resolver's address not at all.
+			return server.IsLoopback() || d.Config.ServiceRange.Prefix.Contains(server) || isolation.StoredAllow(&flow, spec.Egress)
+		}
+		if len(servers) > 0 && len(isolation.Stored) > 0 && !slices.ContainsFunc(servers, isAllowed) {
+			text := fmt.Sprintf("policy %s denies container %s its name server %s, so public names fail there",
+				isolation.Stored[0].FullName(), e.Title(), servers[0])
+			r.Add(serverDenied, e.Title(), text, "allow port 53 of that server in the policy, or remove --dns from the container")
+		}
+	}
+}
+
+var serverDenied = health.Warning("name-server-denied")
 
 var serverHidden = health.Warning("name-server-hidden")

@@ -62,7 +62,7 @@ func (p *Podman) Run(ctx context.Context) error {
 	defer p.containers.work.Wait()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{p.follow, p.containers.run, p.containers.runTraefik, p.watch,
-		p.keepSocket, p.containers.runHosts, restarter{Env: p.Env, client: p.client, podman: true}.run} {
+		p.keepSocket, p.containers.runClaims, p.containers.runHosts, restarter{Env: p.Env, client: p.client, podman: true}.run} {
 		g.Go(func() error { return p.Part.Loop(ctx, run) })
 	}
 	return g.Wait()
@@ -85,8 +85,8 @@ func (p *Podman) Status() (r health.Report) {
 
 func (p *Podman) follow(ctx context.Context) error {
 	if p.Begin(ctx) {
-		p.client.follow(ctx, func() { reconcile.Wake(p.containers.wake) }, func(e event) { p.containers.event(ctx, e) },
-			func(error) {})
+		p.client.follow(ctx, p.containers.found, func(e event) { p.containers.event(ctx, e) },
+			func(error) { p.containers.lost() })
 	}
 	return nil
 }

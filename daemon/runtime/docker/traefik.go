@@ -128,8 +128,7 @@ func (cs *containers) traefikContainers(ctx context.Context) (out []traefik.Cont
 		return nil, err
 	}
 	list = slices.DeleteFunc(list, func(c summary) bool {
-		return !traefik.HasLabels(c.Labels) ||
-			c.Labels["com.docker.compose.oneoff"] == "True" // `compose run` copies the service's labels
+		return !traefik.HasLabels(c.Labels) || isOneOff(c.Labels) // `compose run` copies the service's labels
 	})
 	isStopped := func(c summary) bool { return !slices.Contains([]string{"running", "paused", "stopping"}, c.State) }
 	for _, c := range list {

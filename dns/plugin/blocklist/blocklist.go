@@ -130,7 +130,7 @@ func Unfiltered(ctx context.Context) context.Context {
 
 // Serve implements plugin.Plugin.
 func (f *Filter) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
-	if ctx.Value(unfiltered{}) != nil {
+	if ctx.Value(unfiltered{}) != nil || q.Resolver != nil && q.Resolver.Exclusive {
 		return next(ctx, q)
 	}
 	if !f.Lists.await(ctx) {

@@ -157,6 +157,9 @@ func (c *Cache) Run(ctx context.Context) {
 // again asks in the background for the answer in an entry, and keeps what comes. It returns the refresh that is
 // under way; nil: one has just failed, or there are too many.
 func (c *Cache) again(q *plugin.Query, k string, e *packed.Entry, next plugin.Handler) *refresh {
+	if q.IsGuarded() {
+		return nil
+	}
 	r := &c.refresh
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -173,6 +176,7 @@ func (c *Cache) again(q *plugin.Query, k string, e *packed.Entry, next plugin.Ha
 	}
 	ask := q.With(q.Msg.Question[0].Name, q.Type, q.Class)
 	ask.Trace = nil
+	ask.Resolver = nil // it ends with the client's query
 	ctx, cancel := context.WithTimeout(r.ctx, refreshTimeout)
 	if !r.jobs.TryGo(func() error {
 		defer close(job.done)

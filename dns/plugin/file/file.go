@@ -165,6 +165,9 @@ func (f *file) isTransferred(origin string) bool {
 // HasZoneOf reports whether a name is in a zone that has a file.
 func (f *file) HasZoneOf(name string) bool { return f.served.Load().zones.Match(name) != "" }
 
+// OwnZones returns those that it may serve.
+func (f *file) OwnZones() plugin.Zones { return f.zones }
+
 // TakesAll reports whether no name of some zones goes on to the next directive.
 func (f *file) TakesAll(zones plugin.Zones) bool {
 	return f.dir == nil && !f.fall.Set && f.zones.Cover(zones)

@@ -188,5 +188,8 @@ func (s *Secondary) Transfer(origin string) ([]wire.RR, bool) {
 // HasZoneOf reports whether a name is in one of the zones.
 func (s *Secondary) HasZoneOf(name string) bool { return s.zones.Match(name) != "" }
 
+// OwnZones returns those that it copies.
+func (s *Secondary) OwnZones() plugin.Zones { return s.zones }
+
 // TakesAll reports whether no name of some zones goes on to the next directive.
 func (s *Secondary) TakesAll(zones plugin.Zones) bool { return !s.fall.Set && s.zones.Cover(zones) }

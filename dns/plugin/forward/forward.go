@@ -240,7 +240,8 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 		q.Explain(wire.ExtendedErrorCodeProhibited, "the client is on an internal network")
 		return plugin.Refusal(wire.RcodeNameError), nil
 	}
-	if q.Route == plugin.RouteClient && (q.Resolver.Exclusive || f.ReadsHost()) {
+	if q.Route == plugin.RouteClient && (q.Resolver.Exclusive || f.ReadsHost()) || q.IsGuarded() {
+		q.Own = q.Route != plugin.RouteClient // the cache is for all clients
 		return f.rebind.apply(q, cleaned(q.Resolver.Exchange(ctx, upstreamQuery(q)))), nil
 	}
 	if f.isReturned(q) {

@@ -34,12 +34,12 @@ type Clients interface {
 	// Namespace returns the namespace of a workload, or "", and whether the
 	// questions of that address are completed.
 	Namespace(netip.Addr) (namespace string, search bool)
-	// Others returns the namespaces in which a workload has its other interfaces.
-	Others(netip.Addr) []string
 	// Domain returns that of the DHCP network which an address lies in, without the final dot, or "".
 	Domain(netip.Addr) string
-	// Dotted reports whether a container has a name of several labels, which is given with the final dot.
-	Dotted(name string) bool
+	// Overrides reports whether the table of precedence may give a client another answer than the directives have.
+	Overrides(client netip.Addr, name string) bool
+	// Varies reports whether clients of one namespace may get different answers for the name of a workload.
+	Varies(workload string) bool
 	// Multihomed reports whether the first label of a name is that of a container on several networks of one
 	// namespace.
 	Multihomed(name string) bool

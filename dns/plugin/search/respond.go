@@ -2,7 +2,6 @@ package search
 
 import (
 	"slices"
-	"strings"
 	"time"
 	"unsafe"
 
@@ -56,8 +55,10 @@ func (p *Search) inCluster(name string) bool {
 
 // Claims implements plugin.Completer.
 func (p *Search) Claims(w *packed.Writer) bool {
-	return (w.Type == wire.TypeA || w.Type == wire.TypeAAAA) && w.Clients != nil &&
-		(w.Clients.Dotted(w.Name) || w.Clients.Multihomed(w.Name))
+	if w.Clients == nil {
+		return false
+	}
+	return w.Clients.Overrides(w.Client, w.Name) || isAddressType(w.Type) && w.Clients.Multihomed(w.Name)
 }
 
 // Complete writes the answer that Serve has found for the same question before. With 0
@@ -97,7 +98,6 @@ func (p *Search) Complete(w *packed.Writer, expect plugin.Expecter) (n int, furt
 				return 0, true
 			}
 		}
-		return 0, (kind == askedBare || strings.HasPrefix(w.Name, plugin.Tasks)) && len(w.Clients.Others(w.Client)) > 0
 	}
 	return 0, false
 }

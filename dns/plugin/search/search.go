@@ -14,6 +14,7 @@ import (
 	"nodenet/config"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
+	"nodenet/dns/precedence"
 )
 
 // Search walks a workload's search path on the server, so that its first
@@ -23,10 +24,9 @@ import (
 //	  └─ CNAME web.other.svc.cluster.local.  completed
 //	       └─ A 10.96.0.7
 //
-// A question for any other name is answered as with the resolver option
-// ndots:1: a single label is looked for in the path and then as it is, a
-// longer name as it is and then in the path. The name of a container comes
-// first also if it has dots, as in Docker's own resolver.
+// Any other name that the table of precedence gives to the cluster is answered by the cluster alone. The rest is
+// answered as with the resolver option ndots:1: a single label is looked for in the path and then as it is, a longer name
+// as it is and then in the path.
 //
 // A name of one label below the namespace is that of a service, and one below
 // a service that of an endpoint. They are answered as they are, so that the
@@ -48,8 +48,7 @@ const (
 	defaultTTL = 5       // seconds, as that of the cluster's names
 	kept       = 1 << 14 // answers that are remembered at most
 
-	// patience is how long an upstream may take for a name that the cluster has too. Docker's resolver gives up
-	// after four seconds.
+	// patience is how long an upstream may take for a name that the cluster has too, if the client is no workload.
 	patience = 500 * time.Millisecond
 )
 
@@ -123,7 +122,7 @@ func above(name, base string) string {
 
 // Serve implements plugin.Plugin.
 func (p *Search) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
-	if q.Type != wire.TypeA && q.Type != wire.TypeAAAA || q.Class != wire.ClassINET || q.Depth > 0 {
+	if q.Class != wire.ClassINET {
 		return next(ctx, q)
 	}
 	clients := p.env.Clients()
@@ -134,18 +133,27 @@ func (p *Search) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler
 	if !search || q.NoCluster {
 		return next(ctx, q)
 	}
+	d := p.decide(ctx, q, q.Name)
+	switch {
+	case d.Exact || d.Undecided:
+		return p.exact(ctx, q, &d), nil
+	case q.Depth > 0, !isAddressType(q.Type) && (d.Row == precedence.World || plugin.InZone(p.Zone, q.Name)):
+		return next(ctx, q)
+	}
 	if q.Guest != "" { // it sees only the zone of its LAN
 		if kind, _ := p.kind(q.Name, ""); kind != askedBare {
 			return next(ctx, q)
 		}
 		ns = ""
 	}
-	m, err := p.complete(ctx, q, next, clients, ns)
+	m, err := p.complete(ctx, q, next, clients, ns, &d)
 	if m != nil && q.Own && clients.Multihomed(q.Name) {
 		m.Answer = reachable(m.Answer, clients, q.Client.Addr())
 	}
 	return m, err
 }
+
+func isAddressType(qtype uint16) bool { return qtype == wire.TypeA || qtype == wire.TypeAAAA }
 
 // reachable returns records in which containers have their addresses on the client's networks.
 func reachable(rrs []wire.RR, clients packed.Clients, client netip.Addr) []wire.RR {
@@ -160,7 +168,7 @@ func reachable(rrs []wire.RR, clients packed.Clients, client netip.Addr) []wire.
 
 // complete answers for a client in the namespace ns.
 func (p *Search) complete(ctx context.Context, q *plugin.Query, next plugin.Handler, clients packed.Clients,
-	ns string) (*wire.Msg, error) {
+	ns string, d *precedence.Decision) (*wire.Msg, error) {
 	kind, base := p.kind(q.Name, ns)
 	full := plugin.SearchPath(ns, p.Zone)
 	path := full[:]
@@ -168,31 +176,30 @@ func (p *Search) complete(ctx context.Context, q *plugin.Query, next plugin.Hand
 		path = path[1:]
 	}
 	w := walk{Search: p, q: q, base: base}
+	domain := ""
+	if kind == askedBare {
+		domain = clients.Domain(q.Client.Addr())
+	}
+	if d.Row != precedence.World && (kind == askedBare || kind == askedWhole) {
+		return w.owned(ctx, d, domain), nil
+	}
 	switch kind {
 	case askedFirst:
 		asked := time.Now()
-		m, err := w.first(ctx, path[1:], next)
-		if err == nil && q.Source == "search" {
+		m, err := w.first(ctx, path[1:], next, clients)
+		if err == nil && q.Source == "search" && !w.personal {
 			p.keep(q, m, w.found, clients, asked)
 		}
 		return m, err
 	case askedBare:
 		if ns != "" {
-			w.through(ctx, append(path, w.others(clients)...))
+			w.through(ctx, path)
 		}
-		if w.inLAN(ctx, clients.Domain(q.Client.Addr())); w.found != nil {
+		if w.inLAN(ctx, domain); w.found != nil {
 			return w.answer(), nil
 		}
 		return next(ctx, q)
 	case askedWhole:
-		if ns != "" && clients.Dotted(q.Name) {
-			if w.through(ctx, append([]string{path[0]}, w.others(clients)...)); w.found != nil {
-				return w.answer(), nil
-			}
-		}
-		if strings.HasPrefix(q.Name, plugin.Tasks) {
-			path = append(path, w.others(clients)...)
-		}
 		return w.whole(ctx, path, next)
 	}
 	return next(ctx, q)
@@ -207,14 +214,7 @@ type walk struct {
 	found, empty         *wire.Msg // with an address; the first that exists without
 	foundName, emptyName string
 	broken               bool // a step failed: the search is undecided
-}
-
-// others returns the suffixes of the namespaces in which the client has its other interfaces.
-func (w *walk) others(clients packed.Clients) (suffixes []string) {
-	for _, ns := range clients.Others(w.q.Client.Addr()) {
-		suffixes = append(suffixes, plugin.Under(ns+".svc", w.Zone))
-	}
-	return suffixes
+	personal             bool // other clients of the namespace may get another answer
 }
 
 // inLAN looks for a single label in the domain of the client's network, if it has one. A service that the path has
@@ -246,7 +246,7 @@ func (w *walk) addresses(ctx context.Context, name string) (list []netip.Addr) {
 // whole answers a longer name as it is, and else from the path. A name that the cluster has does not depend on
 // an upstream that works.
 func (w *walk) whole(ctx context.Context, path []string, next plugin.Handler) (*wire.Msg, error) {
-	ours := slices.ContainsFunc(path, func(suffix string) bool { return w.inCluster(w.base + suffix) })
+	ours := !isPublic(w.base) && slices.ContainsFunc(path, func(suffix string) bool { return w.inCluster(w.base + suffix) })
 	asIs, before := ctx, len(w.q.EDE)
 	if ours {
 		var cancel context.CancelFunc
@@ -265,8 +265,14 @@ func (w *walk) whole(ctx context.Context, path []string, next plugin.Handler) (*
 	return m, err
 }
 
+// isPublic reports whether a name is in a top-level domain that no namespace hides.
+func isPublic(name string) bool {
+	labels := wire.SplitDomainName(name)
+	return len(labels) > 1 && precedence.IsPublic(labels[len(labels)-1])
+}
+
 // first answers the first question of a path, whose other suffixes are rest.
-func (w *walk) first(ctx context.Context, rest []string, next plugin.Handler) (*wire.Msg, error) {
+func (w *walk) first(ctx context.Context, rest []string, next plugin.Handler, clients packed.Clients) (*wire.Msg, error) {
 	first, err := next(ctx, w.q)
 	if err != nil || first == nil || len(first.Answer) > 0 ||
 		first.Rcode != wire.RcodeNameError && first.Rcode != wire.RcodeSuccess {
@@ -280,8 +286,22 @@ func (w *walk) first(ctx context.Context, rest []string, next plugin.Handler) (*
 		return first, nil // an alias that leads nowhere is a name too
 	}
 	explained := len(w.q.EDE)
-	if w.through(ctx, rest); w.found == nil && !w.broken {
-		w.asIs(ctx)
+	d := w.decide(ctx, w.q, w.base)
+	owner, _, _ := strings.Cut(w.base, ".")
+	w.personal = clients.Varies(owner) || d.Exact || d.Row != precedence.World && d.Row != precedence.Cluster
+	switch {
+	case d.Exact || d.Undecided:
+		return w.exact(ctx, w.q, &d), nil
+	case d.Row != precedence.World:
+		return w.owned(ctx, &d, ""), nil
+	case isPublic(w.base):
+		if w.asIs(ctx); w.found == nil && !w.broken {
+			w.through(ctx, rest)
+		}
+	default:
+		if w.through(ctx, rest); w.found == nil && !w.broken {
+			w.asIs(ctx)
+		}
 	}
 	switch {
 	case w.found != nil:

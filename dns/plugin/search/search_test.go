@@ -24,9 +24,9 @@ const records = `
 type clients struct{ rev int }
 
 func (*clients) Namespace(netip.Addr) (string, bool)  { return "apps", true }
-func (*clients) Others(netip.Addr) []string           { return []string{"data"} }
 func (*clients) Domain(netip.Addr) string             { return "" }
-func (*clients) Dotted(string) bool                   { return false }
+func (*clients) Overrides(netip.Addr, string) bool    { return false }
+func (*clients) Varies(string) bool                   { return false }
 func (*clients) Multihomed(string) bool               { return false }
 func (*clients) Reachable(_, a netip.Addr) netip.Addr { return a }
 func (*clients) Rank(netip.Addr) uint8                { return packed.Far }
@@ -61,7 +61,6 @@ func TestServe(t *testing.T) {
 		"www.example.org.apps.svc.cluster.local MX": "NXDOMAIN",
 		"web A":     "10.96.0.7 web.apps.svc.cluster.local.",
 		"printer A": "192.0.2.81",
-		"db A":      "10.96.0.8 db.data.svc.cluster.local.", // by its other interface
 		"db.data A": "10.96.0.8 db.data.svc.cluster.local.",
 	} {
 		if _, m := ask(question); plugintest.Data(m) != want {

@@ -39,7 +39,7 @@ func urgencyOf(id state.ID, self state.NodeID) urgency {
 	case state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon,
 		state.KindSlice, state.KindObjectProblems, state.KindWatcher:
 		return delayed
-	case state.KindEndpoint, state.KindReleased, state.KindFixedAddr:
+	case state.KindEndpoint, state.KindReleased, state.KindFixedAddr, state.KindNameClaim:
 		if id.Owner == self { // a power cut ends the workload too
 			return written
 		}

@@ -93,7 +93,7 @@ func TestSystemJoined(t *testing.T) {
 		docker run -d --init --name member --network pods bb sleep 1d
 		for c in app web stopped; do docker network connect pods $c; done`)
 	s.Want(second.Run("nodectl status"), "older than 28")
-	second.Until(second.app.inside(hasFallback))
+	second.app.awaitStandby()
 	second.purge()
 	first.purge()
 }
@@ -103,6 +103,7 @@ func (h *shop) purge() {
 		"container member is disconnected from pods, and needs another network")
 	h.Reject(h.Run("docker network ls"), "nodenet")
 	h.Run(h.app.inside(untouched))
+	h.Run("! systemctl is-active nodenet-dns-standby")
 	h.keepsResponses("after the purge")
 	h.Run("docker start stopped")
 	h.check(h.lan.Client("curl", "--noproxy", "*", "-fsm", "15", "http://"+h.Addr+":8080/hostname").Run())
@@ -168,7 +169,6 @@ func (h *shop) ownFirewalls() {
 		iptables -A OUTPUT -d 127.0.0.11,192.168.1.1 -j ACCEPT
 		iptables -A OUTPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT; iptables -P OUTPUT DROP`))
 	c.resolves(ofCluster, ofDocker, public)
-	h.Until(c.inside("! " + hasFallback)) // the kill switch would drop all its queries
 
 	h.Run(c.inside("nft flush ruleset; iptables-restore </tmp/rules")) // moby/libnetwork#1938
 	c.willResolve(ofCluster, ofDocker, public)
@@ -209,24 +209,21 @@ func (c container) losesNothing(script string, networks []string, expectations .
 	c.check(g.Wait())
 }
 
-// daemonRestarts must hold however long that takes: the fallback has Docker's names only over UDP, and /etc/hosts.
 func (h *shop) daemonRestarts() {
 	const mail = "example.com MX=mx.example.com"
-	h.Until(h.app.inside(hasFallback))
-	h.app.losesNothing("for i in 1 2 3; do systemctl restart nodenet; done", []string{"udp"}, ofCluster, ofDocker, mail)
-	h.app.losesNothing("systemctl restart nodenet", []string{"tcp"}, ofCluster, mail)
+	h.app.awaitStandby()
+	h.app.losesNothing("for i in 1 2 3; do systemctl restart nodenet; done", []string{"udp", "tcp"}, ofCluster, ofDocker, mail)
 	h.Run("pid=$(systemctl show -P MainPID nodenet); kill -9 $pid; while kill -0 $pid; do sleep 0.01; done")
 	h.check(h.app.gets("udp", ofDocker, ofCluster, mail))
 	h.Until("systemctl is-active nodenet")
 }
 
 func (h *shop) daemonStops() {
-	h.Until(h.app.inside(hasFallback))
+	h.app.awaitStandby()
 	socket := h.openSocket("10.244.")
-	h.app.losesNothing("systemctl stop nodenet", []string{"udp"}, ofDocker)
-	h.check(h.app.gets("udp", ofDocker, "linked=172.30.", "store.example.com=172.30."))
-	h.app.resolves(ofCluster, "example.com MX=mx.example.com")
-	h.office.resolves(ofDocker, "wiki.office=192.168.1.7")
+	h.app.losesNothing("systemctl stop nodenet", []string{"udp", "tcp"}, ofDocker, ofCluster)
+	h.app.resolves(ofCluster, ofDocker, "linked=172.30.", "store.example.com=172.30.", "ads.example.com=0.0.0.0")
+	h.office.resolves(ofCluster, ofDocker, "wiki.office=192.168.1.7")
 	for range 2 {
 		h.follows(socket, "10.244.")
 		m, err := exchange(socket, "cache")
@@ -236,12 +233,18 @@ func (h *shop) daemonStops() {
 	h.app.losesNothing("systemctl start nodenet", []string{"udp"}, ofDocker, ofCluster)
 
 	// systemd keeps the sockets for a daemon that never starts.
-	h.Until(h.app.inside(hasFallback))
+	h.app.awaitStandby()
 	h.Run("cp /etc/nodenet/Nodefile .; echo '}' >>/etc/nodenet/Nodefile; systemctl kill -s KILL --kill-whom=main nodenet")
-	h.Until(h.app.inside("! nft list set ip nodenet-dns lease | grep expires"))
+	h.Until("! systemctl is-active nodenet")
 	h.check(h.app.gets("udp", ofCluster, ofDocker, "example.com MX=mx.example.com"))
+
+	// Without either process, Docker's resolver is left.
+	h.Run("systemctl kill -s KILL --kill-whom=main nodenet-dns-standby")
+	h.Until(h.app.inside("! nft list table ip nodenet-dns"))
+	h.app.resolves(ofDocker, public)
 	h.Run("cp Nodefile /etc/nodenet; systemctl restart nodenet")
-	h.app.willResolve(public)
+	h.app.willResolve(ofCluster, public)
+	h.app.awaitStandby()
 }
 
 // dockerRestarts has live-restore, with which Docker replaces its own rules (moby/moby#45646, nestybox/sysbox#270).

@@ -206,4 +206,8 @@ const dockerState = "cat /run/docker.pid /etc/docker/daemon.json 2>&1 || true"
 // untouched succeeds in a network namespace that has nothing of nodenet.
 const untouched = `! { nft list tables; ss -Hlntup; grep . /proc/sys/net/ipv4/conf/*/route_localnet; } | grep -E 'node(net|ctl)|:1$'`
 
-const hasFallback = "nft list table ip nodenet-dns | grep masquerade"
+// awaitStandby waits until the standby has the container's sockets.
+func (c container) awaitStandby() {
+	c.T().Helper()
+	c.on.Until(c.inside("ss -Hlnup | grep pid=$(systemctl show -P MainPID nodenet-dns-standby),"))
+}

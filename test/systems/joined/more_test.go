@@ -54,7 +54,7 @@ func TestSystemSetupAndBack(t *testing.T) {
 
 	// A single node has no fallback resolver.
 	app.losesNothing("systemctl restart nodenet", []string{"udp", "tcp"}, office, service)
-	app.losesNothing("systemctl stop nodenet; systemctl start nodenet", []string{"udp"}, office)
+	app.losesNothing("systemctl stop nodenet; systemctl start nodenet", []string{"udp", "tcp"}, office, service)
 	host.Reboot()
 	w.find(host, "app").resolves(office, service)
 
@@ -85,7 +85,7 @@ func TestSystemSetupAndBack(t *testing.T) {
 	w.lan.Servers[1].Until("docker run --rm --network pods bb ping -c 1 app")
 }
 
-// A firewall that drops queries to the host costs only the fallback, and the status has its rule.
+// A firewall that drops queries to the host costs a joined container nothing, and the status has its rule.
 func TestSystemHostFirewalls(t *testing.T) {
 	s := scenario.New(t)
 	others := []string{"firewalld.service", "NetworkManager.service", "NetworkManager-wait-online.service", "keepalived.service"}
@@ -101,11 +101,11 @@ func TestSystemHostFirewalls(t *testing.T) {
 	app := w.start(host, "app", "--network pods")
 	app.willResolve(ofCluster, public)
 	host.Run("docker exec app ping -c 1 db; systemctl stop nodenet")
-	app.resolves(public)
+	app.resolves(ofCluster, public)
 	host.Run("systemctl start nodenet")
 	host.Until("nodectl status | grep 'ufw .*allow in to 10.96'")
 	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow in to 10.96[^`\"]*)"))
-	host.Until(app.inside(hasFallback))
+	app.awaitStandby()
 	host.Until("nodectl status --check")
 	host.Run("systemctl stop nodenet")
 	app.resolves(ofCluster, public)
@@ -116,7 +116,7 @@ func TestSystemHostFirewalls(t *testing.T) {
 	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow in to 10.244[^`\"]*)"))
 	host.Until("! nodectl status -o json | grep firewall-fallback")
 	db := w.find(peer, "db")
-	peer.Until(db.inside(hasFallback))
+	db.awaitStandby()
 	peer.Run("systemctl stop nodenet")
 	db.resolves("app=10.244.", public)
 }

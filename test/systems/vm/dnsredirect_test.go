@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os/exec"
 	"testing"
 	"time"
@@ -24,13 +23,12 @@ func TestSystemDNSRedirect(t *testing.T) {
 			return err
 		}
 		defer socket.Close()
-		redirect := dnsredirect.Redirect{UDP: 5353, TCP: 5353, Lease: time.Hour}
-		fallback := dnsredirect.Fallback{Resolver: netip.MustParseAddr("10.96.0.10"), Interface: "eth0", Except: []string{"db."}}
-		if err := errors.Join(redirect.Apply(), fallback.Apply(), redirect.Apply(), fallback.Apply()); err != nil {
+		redirect := dnsredirect.Redirect{UDP: 5353, TCP: 5353}
+		if err := errors.Join(redirect.Apply(), redirect.Apply()); err != nil {
 			return err
 		}
-		if lease := (dnsredirect.Lease{Socket: socket}); !lease.Renew() {
-			return errors.New("the lease was not renewed")
+		if probe := (dnsredirect.Probe{Socket: socket}); !probe.InForce() || !probe.IsDirect() {
+			return errors.New("the rules do not drop the probes")
 		}
 		client, err := net.Dial("udp4", dnsredirect.Embedded.String())
 		if err != nil {
@@ -40,7 +38,7 @@ func TestSystemDNSRedirect(t *testing.T) {
 		_, errSend := client.Write([]byte("query"))
 		_ = socket.SetReadDeadline(time.Now().Add(soon))
 		_, errReceive := socket.Read(make([]byte, 8))
-		return errors.Join(errSend, errReceive, dnsredirect.Redirect{}.Apply(), dnsredirect.Remove())
+		return errors.Join(errSend, errReceive, dnsredirect.Remove())
 	})
 	if err != nil {
 		t.Fatal(err)

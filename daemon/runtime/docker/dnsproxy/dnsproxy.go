@@ -4,6 +4,7 @@
 //	program ──► 127.0.0.11:53 ──► dnsredirect ──► proxy ─┬─► the node's DNS server ─┐ in place of the host's upstreams
 //	                                                     └─► Docker's resolver ◄────┘
 //
+// The table of precedence chooses between them. While the daemon is down, package dnsstandby runs the same proxy.
 // docs/internals/decisions/0014-container-dns.md has the reasons.
 package dnsproxy
 
@@ -12,6 +13,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,49 +21,71 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/dns/precedence"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 )
 
+// Cluster has the cluster's names. See dns.Server for the methods.
+type Cluster interface {
+	ClientAt(netip.Addr) *precedence.Client
+	Decide(context.Context, precedence.Query) precedence.Decision
+	QueryFor(ctx context.Context, q *wire.Msg, from netip.AddrPort, tcp bool, own *plugin.ClientResolver) (*wire.Msg, error)
+	Wait(ctx context.Context, rev uint64) error
+	Changed() <-chan struct{}
+	Flushes() uint64
+}
+
 // Node is what the proxies need of the daemon.
 type Node struct {
-	// Query asks the node's DNS server; see dns.Server.QueryFor.
-	Query func(ctx context.Context, q *wire.Msg, from netip.AddrPort, tcp bool, own *plugin.ClientResolver) (*wire.Msg, error)
-	// Fallback returns the resolver's address, if other nodes serve it while this daemon is down.
-	Fallback func() netip.Addr
+	Cluster Cluster
 	// SetUp reports whether Docker forwards to the node's resolver by itself. Further containers then get no proxy.
 	SetUp func() bool
-	// Restarts reports whether another process follows this one, which is ending.
-	Restarts func() bool
+	// HandsOver reports whether another process reads the sockets after this one, which is ending.
+	HandsOver func() bool
 	// Keeper holds the sockets for that process; may be nil.
 	Keeper *fdstore.Sockets
+	// Noted is called when Facts may have changed, and must not block.
+	Noted func()
 }
 
 // Containers describes Docker's containers by the IDs of their sandboxes.
 type Containers interface {
 	// Address returns the one by which the cluster knows a container; invalid: it has left all networks.
 	Address(sandbox string) netip.Addr
+	// Policed returns those of its addresses that have an egress policy.
+	Policed(sandbox string) []netip.Addr
 	// Facts returns nil while they are unknown. The channel is closed when they may have changed.
 	Facts(sandbox string) (*Facts, <-chan struct{})
+	// IsCurrent reports whether the cluster's records have all that Docker has reported.
+	IsCurrent() bool
 }
 
-// Facts say what Docker's resolver does for one container. Names are lower-case and fully qualified. Immutable.
+// Facts say what Docker's resolver does for one container. Immutable.
 type Facts struct {
-	OwnServers bool              // it has --dns
-	Names      []map[string]bool // that Docker resolves by itself
-	Incomplete bool              // Docker also has names of other hosts, as on a network of Swarm
-	Restarting bool              // dockerd is away, or still restores its names
-	Foreign    []string          // those of Names that programs use and the cluster does not have
+	Servers    []netip.Addr // that it forwards to
+	OwnServers bool         // they are those of --dns
+	Addrs      []netip.Addr // of the container, on all its networks
+	Incomplete bool         // Docker also has names of other hosts, as on a network of Swarm
+	// Names are those that Docker resolves by itself, such as reverse names. They have no final dot. Nil: unknown.
+	Names []map[string]bool
+	// Rev is the revision of the cluster state that has the claims to those names.
+	Rev uint64
 }
 
-// has reports whether a query is for one of Names. f may be nil.
-func (f *Facts) has(q *wire.Msg) bool {
-	if f == nil || len(q.Question) == 0 {
+// has reports whether Docker may have a name. f may be nil.
+func (f *Facts) has(name string, c *precedence.Client) bool {
+	if f == nil {
 		return false
 	}
-	name := plugin.Canonical(q.Question[0].Name)
-	return slices.ContainsFunc(f.Names, func(names map[string]bool) bool { return names[name] })
+	if f.Names != nil {
+		return slices.ContainsFunc(f.Names, func(names map[string]bool) bool { return names[name] })
+	}
+	onNetwork := func(network string) bool { return strings.HasSuffix(name, "."+strings.ToLower(network)) }
+	a, _ := plugin.ReverseAddr(name + ".")
+	return a.IsPrivate() || slices.ContainsFunc(slices.Concat(c.Attached, c.Networks), onNetwork)
 }
 
 // Proxies are those of all containers. It is safe for concurrent use.
@@ -140,11 +164,11 @@ func (ps *Proxies) forget(sandbox string) {
 // Changed says that a container has left a network.
 func (ps *Proxies) Changed(sandbox string) {
 	if p := ps.find(sandbox); p != nil {
-		p.recheck()
+		reconcile.Wake(p.wake)
 	}
 }
 
-// Close responds to the pending queries. Further ones wait for the next process, or else go to the fallback.
+// Close responds to the pending queries. Further ones go to the next process or the standby, or else to Docker.
 func (ps *Proxies) Close() {
 	ps.mu.Lock()
 	all := slices.Collect(maps.Values(ps.all))
@@ -152,12 +176,19 @@ func (ps *Proxies) Close() {
 	ps.closed = true
 	ps.mu.Unlock()
 	if first {
-		ps.handOver = len(all) > 0 && ps.Keeper != nil && ps.Restarts()
+		ps.handOver = len(all) > 0 && ps.HandsOver()
 		close(ps.ending)
 	}
 	for _, p := range all {
 		<-p.done
 	}
+}
+
+// Sandboxes returns those that have a proxy.
+func (ps *Proxies) Sandboxes() []string {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return slices.Collect(maps.Keys(ps.all))
 }
 
 // Failures returns why sandboxes have no working proxy.

@@ -11,8 +11,10 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/netns"
 	"nodenet/lb/dnsredirect"
 	"nodenet/overlay/conntrack"
@@ -38,45 +40,55 @@ func openNamespace(path string) (namespace, error) {
 
 func (ns namespace) do(f func() error) error { return netns.Visit(ns.File, f) }
 
-// dialDocker connects to Docker's resolver, from the address that is not redirected.
-func (ns namespace) dialDocker(ctx context.Context, tcp bool) (net.Conn, error) {
-	from := net.IP(dnsredirect.Embedded.Addr().AsSlice())
-	if tcp {
-		return ns.dial(ctx, "tcp4", &net.TCPAddr{IP: from}, dnsredirect.Embedded)
-	}
-	return ns.dial(ctx, "udp4", &net.UDPAddr{IP: from}, dnsredirect.Embedded)
-}
-
 // dialTime allows for one lost SYN. A dial occupies a thread.
 const dialTime = 1500 * time.Millisecond
 
-func (ns namespace) dial(ctx context.Context, network string, from net.Addr, to netip.AddrPort) (c net.Conn, err error) {
-	dialer := net.Dialer{LocalAddr: from, Timeout: dialTime}
+// dialDocker connects to Docker's resolver, from the address that is not redirected.
+func (ns namespace) dialDocker(ctx context.Context, tcp bool) (c net.Conn, err error) {
+	from := net.IP(dnsredirect.Embedded.Addr().AsSlice())
+	protocol := "udp4"
+	dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: from}, Timeout: dialTime}
+	if tcp {
+		protocol = "tcp4"
+		dialer.LocalAddr = &net.TCPAddr{IP: from}
+	}
 	err = ns.do(func() error {
-		c, err = dialer.DialContext(ctx, network, to.String())
+		c, err = dialer.DialContext(ctx, protocol, dnsredirect.Embedded.String())
 		return err
 	})
 	return c, err
 }
 
-// interfaceTo returns the interface by which the container reaches a DNS server; empty: it does not, as behind a firewall.
-func (ns namespace) interfaceTo(ctx context.Context, server netip.Addr) (name string) {
-	c, err := ns.dial(ctx, "tcp4", nil, netip.AddrPortFrom(server, dnsredirect.Embedded.Port()))
-	if err != nil {
-		return ""
-	}
-	defer c.Close()
-	isSource := func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(c.LocalAddr().(*net.TCPAddr).IP) }
-	_ = ns.do(func() error { // after an error, Docker's resolver stays the fallback
-		links, err := net.Interfaces()
-		for _, link := range links {
-			if addrs, _ := link.Addrs(); slices.ContainsFunc(addrs, isSource) {
-				name = link.Name
-			}
-		}
+// sourceTo sends an empty packet that ends at the first router, before any policy.
+func (ns namespace) sourceTo(server netip.Addr) netip.Addr {
+	var c *net.UDPConn
+	err := ns.do(func() (err error) {
+		c, err = net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(server, dnsredirect.Embedded.Port())))
 		return err
 	})
-	return name
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer c.Close()
+	if ipv4.NewConn(c).SetTTL(1) != nil {
+		return netip.Addr{}
+	}
+	if _, err := c.Write(nil); err != nil {
+		return netip.Addr{}
+	}
+	return fdstore.Addr(c).Addr()
+}
+
+// HasEnded reports whether Docker has taken all interfaces from a container's network namespace.
+func HasEnded(netns *os.File) (ended bool) {
+	_ = namespace{netns}.do(func() error { // after an error, it has not
+		links, err := net.Interfaces()
+		ended = err == nil && !slices.ContainsFunc(links, func(l net.Interface) bool {
+			return l.Flags&net.FlagUp != 0 && l.Flags&net.FlagLoopback == 0
+		})
+		return err
+	})
+	return ended
 }
 
 // endFlows deletes the conntrack entries of UDP queries by the port that they lead to. Clients such as nginx keep one

@@ -1,10 +1,8 @@
 package dnsproxy
 
 import (
-	"context"
 	"errors"
 	"io/fs"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,17 +12,11 @@ import (
 )
 
 const (
-	renewEvery = 2 * time.Second
-	// Without a daemon, queries wait in the sockets until the lease ends. It is long if the fallback has no cluster names.
-	shortLease = 5 * time.Second
-	longLease  = 15 * time.Second
+	checkEvery = 2 * time.Second
 
 	// Before version 28, Docker creates the namespace after its last call of the driver, and soon starts the program.
 	pollEvery = 2 * time.Millisecond
 	pollFor   = 30 * time.Second
-
-	// probeEvery is the longest interval between tests of the fallback. A young container may yet load its firewall.
-	probeEvery = 30 * time.Second
 )
 
 // proxy keeps the sockets and rules of one sandbox.
@@ -39,17 +31,10 @@ type proxy struct {
 	mu      sync.Mutex
 	path    string // of the namespace
 	retired bool
-	server  *server // nil: the namespace is not open yet
-	lease   dnsredirect.Lease
+	open    *sandbox // nil: the namespace is not open yet
+	applied bool     // its rules, by this process
 
-	redirect dnsredirect.Redirect
-	fallback *dnsredirect.Fallback // nil: that of an earlier process, or none
-
-	leaseEnds time.Time
-	purgeAt   time.Time // when the flows from before the lease are ended; zero: there are none
-	probeAt   time.Time
-	probed    bool
-	via       string // see namespace.interfaceTo
+	purgeAt time.Time // when the flows from before the rules are ended; zero: there are none
 }
 
 func newProxy(ps *Proxies, sandbox string) *proxy {
@@ -72,23 +57,12 @@ func (p *proxy) enter(path string) bool {
 	return true
 }
 
-// recheck has the fallback tested now.
-func (p *proxy) recheck() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.probeAt = time.Time{}
-	reconcile.Wake(p.wake)
-}
-
 func (p *proxy) run() {
 	defer close(p.done)
 	defer p.forget(p.sandbox)
 	for {
-		wait := renewEvery
-		p.part.Do(func() {
-			p.probe()
-			wait = p.step()
-		})
+		wait := checkEvery
+		p.part.Do(func() { wait = p.step() })
 		if wait == 0 {
 			return
 		}
@@ -107,146 +81,82 @@ func (p *proxy) step() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.containers.Address(p.sandbox).IsValid() {
-		p.retire(dnsredirect.Remove)
+		p.retire()
 		return 0
 	}
 	err := p.sync()
-	if err == nil && p.server != nil {
-		err = p.syncFallback()
-	}
 	p.failure.Store(&err)
-	if err == nil && p.server == nil && time.Since(p.created) < pollFor {
+	if err == nil && p.open == nil && time.Since(p.created) < pollFor {
 		return pollEvery
 	}
 	now := time.Now()
-	return now.Truncate(renewEvery).Add(renewEvery).Sub(now) // all proxies share one wake-up
+	return now.Truncate(checkEvery).Add(checkEvery).Sub(now) // all proxies share one wake-up
 }
 
-// probe tests whether the container reaches the fallback, if that is due.
-func (p *proxy) probe() {
-	facts, _ := p.containers.Facts(p.sandbox)
-	p.mu.Lock()
-	s := p.server
-	due := time.Now().After(p.probeAt)
-	p.mu.Unlock()
-	if s == nil || !due || facts == nil || facts.OwnServers {
-		return
-	}
-	resolver := p.Fallback()
-	if !resolver.IsValid() {
-		return
-	}
-	via := s.ns.interfaceTo(context.Background(), resolver)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.probed = true
-	p.via = via
-	p.probeAt = time.Now().Add(min(time.Since(p.created), probeEvery))
-}
-
-// syncFallback keeps the rules for an outage. The caller holds mu, as for all methods below but release.
-func (p *proxy) syncFallback() error {
-	var want dnsredirect.Fallback
-	resolver := p.Fallback()
-	facts, _ := p.containers.Facts(p.sandbox)
-	switch {
-	case !resolver.IsValid():
-	case !p.probed || facts == nil:
-		return nil // queries may still be on their way by the rules of an earlier process
-	case p.via != "":
-		want = dnsredirect.Fallback{Resolver: resolver, Interface: p.via, Except: facts.Foreign}
-	}
-	if reflect.DeepEqual(&want, p.fallback) {
-		return nil
-	}
-	if err := p.server.ns.do(want.Apply); err != nil {
-		return err
-	}
-	p.fallback = &want
-	return nil
-}
-
-// sync opens the sockets, applies the redirect and renews the lease.
+// sync opens the sockets and applies the redirect. The caller holds mu, as for all methods below but release.
 func (p *proxy) sync() error {
-	if p.server == nil {
-		s, err := listen(p.Proxies, p.sandbox, p.path)
+	if p.open == nil {
+		s, err := p.listen(p.sandbox, p.path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // the container has not started yet, or has ended
 		}
 		if err != nil {
 			return err
 		}
-		p.server = s
-		p.lease = dnsredirect.Lease{Socket: s.udp}
+		p.open = s
 	}
-	want := dnsredirect.Redirect{UDP: p.server.udpPort(), TCP: p.server.tcpPort(), Lease: longLease}
-	if p.via != "" && p.Fallback().IsValid() {
-		want.Lease = shortLease
-	}
-	now := time.Now()
-	inForce := p.redirect.Lease > 0 && p.lease.Renew()
-	if !inForce && p.fallback != nil { // the container has flushed its rules
-		if err := p.server.ns.do(p.fallback.Apply); err != nil {
+	inForce := p.applied && p.open.probe.InForce() // the container may flush its rules
+	if !inForce {
+		if err := p.open.do(p.open.redirect().Apply); err != nil {
 			return err
 		}
-	}
-	if !inForce || want != p.redirect {
-		if err := p.server.ns.do(want.Apply); err != nil {
-			return err
-		}
-		p.redirect = want
-		if !p.lease.Renew() {
+		p.applied = true
+		if !p.open.probe.InForce() {
 			return errors.New("its own firewall keeps loopback traffic out of NAT")
 		}
 	}
-	begins := !inForce || now.After(p.leaseEnds)
-	p.leaseEnds = now.Add(want.Lease)
-	return p.takeFlows(now, begins)
+	return p.takeFlows(time.Now(), !inForce)
 }
 
-// takeFlows ends those from before the lease. One that waits for its first response gets some time for that.
-func (p *proxy) takeFlows(now time.Time, leaseBegins bool) error {
+// takeFlows ends those from before the rules. One that waits for its first response gets some time for that.
+func (p *proxy) takeFlows(now time.Time, rulesBegin bool) error {
 	switch {
-	case leaseBegins:
-		p.purgeAt = now.Add(renewEvery)
+	case rulesBegin:
+		p.purgeAt = now.Add(checkEvery)
 	case p.purgeAt.IsZero() || now.Before(p.purgeAt):
 		return nil
 	default:
 		p.purgeAt = time.Time{}
 	}
-	return p.server.ns.endFlows(func(port uint16, answered bool) bool {
-		return port != p.redirect.UDP && (answered || !leaseBegins)
-	})
+	own := p.open.redirect().UDP
+	return p.open.endFlows(func(port uint16, answered bool) bool { return port != own && (answered || !rulesBegin) })
 }
 
 // release ends the proxy with the daemon.
 func (p *proxy) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.server != nil {
-		_ = p.syncFallback() // or else the last one stays
-	}
-	if p.server == nil || !p.handOver {
-		p.retire(dnsredirect.Redirect{}.Apply)
+	if p.open == nil || !p.handOver {
+		p.retire()
 		return
 	}
 	p.retired = true
-	p.server.drain()
-	p.lease.Renew()
-	p.server.close()
+	p.open.server.Drain()
+	p.open.close()
 }
 
-// retire closes the sockets for good, after divert has sent new flows elsewhere. If that fails, the lease still ends.
-func (p *proxy) retire(divert func() error) {
+// retire returns the container to Docker's resolver, and closes the sockets for good.
+func (p *proxy) retire() {
 	p.retired = true
-	s := p.server
+	s := p.open
 	if s == nil {
 		return
 	}
-	_ = s.ns.do(divert)
-	time.Sleep(linger) // queries that are on their way
-	s.drain()
-	_ = s.ns.endFlows(func(port uint16, _ bool) bool { return port == s.udpPort() })
-	s.dropKept()
+	_ = s.do(dnsredirect.Remove) // the namespace may be gone
+	time.Sleep(linger)           // queries that are on their way
+	s.server.Drain()
+	own := s.redirect().UDP
+	_ = s.endFlows(func(port uint16, _ bool) bool { return port == own })
+	s.dropKept(p.Keeper)
 	s.close()
 }

@@ -78,7 +78,6 @@ func (p place) want(t *testing.T, name, record string) {
 func TestLifeOfASandbox(t *testing.T) {
 	needs.Root(t, "creates network namespaces")
 	needs.Program(t, "nft")
-	const ofFallback = "5 A 10.96.0.12"
 	sandbox, host := newPlace(t), newPlace(t)
 	sandbox.run(t, "ip link set lo up; ip link add eth0 type veth peer name port netns "+string(host)+`
 		ip address add 10.244.0.2/24 dev eth0; ip link set eth0 up`)
@@ -87,15 +86,14 @@ func TestLifeOfASandbox(t *testing.T) {
 	sandbox.run(t, `nft 'table docker { chain out { type nat hook output priority -100;
 		ip daddr 127.0.0.11 udp dport 53 dnat to 127.0.0.11:5353; }; }'`)
 	sandbox.serve(t, "127.0.0.11:5353", ofDocker)
-	host.serve(t, "10.244.0.1:53", ofFallback)
+	// The last release has left these.
+	sandbox.run(t, `nft 'table nodenet-dns { chain fallback-output {}; chain fallback-guard-eth0 {}; }'
+		echo 1 >/proc/sys/net/ipv4/conf/eth0/route_localnet`)
 
 	container := &oneContainer{facts: &Facts{}}
-	for i := range 500 {
-		container.facts.Foreign = append(container.facts.Foreign, fmt.Sprintf("%060d.%060d.", 0, i))
-	}
-	node := nodeWith(ofCluster)
+	handsOver := false
+	node := Node{Cluster: &oneName{response: ofCluster}, HandsOver: func() bool { return handsOver }}
 	node.SetUp = func() bool { return false }
-	node.Fallback = func() netip.Addr { return netip.MustParseAddr("10.244.0.1") }
 	start := func() *Proxies {
 		ps := New(node, container, nil)
 		t.Cleanup(ps.Close)
@@ -108,16 +106,14 @@ func TestLifeOfASandbox(t *testing.T) {
 
 	ps := start()
 	sandbox.want(t, "db.", ofCluster)
-	plugintest.WaitFor(t, "the fallback", func() bool { return strings.HasSuffix(traces(), "1\n") })
+	if got := traces() + sandbox.run(t, "nft list table nodenet-dns"); !strings.Contains(got, "\n0\n") || strings.Contains(got, "fallback") {
+		t.Errorf("left of the last release:\n%s", got)
+	}
 	ps.Close()
-	sandbox.want(t, "db.", ofFallback)
-	sandbox.want(t, container.facts.Foreign[1], ofDocker)
+	sandbox.want(t, "db.", ofDocker) // no process reads the sockets
 
-	const pingLoopback = "ping -c 1 -W 1 127.0.0.1 >/dev/null"
-	host.run(t, "echo 1 >/proc/sys/net/ipv4/conf/port/route_localnet; ip route add 127.0.0.1 via 10.244.0.2; ! "+pingLoopback)
-	sandbox.run(t, "nft flush chain ip nodenet-dns fallback-guard-eth0")
-	host.run(t, pingLoopback) // the control
-
+	handsOver = true
+	start().Close()
 	node.SetUp = func() bool { return true } // this container is older than the setup
 	ps = start()
 	sandbox.want(t, "db.", ofCluster)
@@ -130,5 +126,37 @@ func TestLifeOfASandbox(t *testing.T) {
 	ps.Serve("a", string(sandbox))
 	if got := traces(); got != "table ip docker\n0\n" {
 		t.Errorf("left in the sandbox:\n%s", got)
+	}
+}
+
+func TestSourceTo(t *testing.T) {
+	needs.Root(t, "creates network namespaces")
+	needs.Program(t, "nft")
+	sandbox := newPlace(t)
+	ns, err := openNamespace(string(sandbox))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ns.Close()
+	sandbox.run(t, `ip link add eth0 up type veth peer name vpn0; ip link set vpn0 up
+		ip address add 10.244.0.2/24 dev eth0; ip address add 10.8.0.2/24 dev vpn0`)
+	for _, step := range []struct{ script, want string }{
+		{"true", "invalid IP"},
+		{"ip route add default via 10.244.0.1", "10.244.0.2"},
+		{"ip route add default dev vpn0 table 7; ip rule add to 192.0.2.0/24 table 7", "10.8.0.2"},
+		{`ip route flush table 7
+			nft 'table vpn { chain out { type filter hook output priority 0; oifname eth0 drop; }; }'`, "invalid IP"},
+	} {
+		sandbox.run(t, step.script)
+		if got := ns.sourceTo(netip.MustParseAddr("192.0.2.53")); got.String() != step.want {
+			t.Errorf("after %s: %s, want %s", step.script, got, step.want)
+		}
+	}
+	if HasEnded(ns.File) {
+		t.Error("a container with interfaces has ended")
+	}
+	sandbox.run(t, "ip link delete eth0")
+	if !HasEnded(ns.File) {
+		t.Error("a container without interfaces has not ended")
 	}
 }

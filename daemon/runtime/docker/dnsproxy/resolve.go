@@ -1,12 +1,12 @@
 package dnsproxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"net"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +14,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/dns/precedence"
 )
 
 const (
@@ -27,12 +28,8 @@ const (
 
 	// dockerTTL is that of all records of Docker's own.
 	dockerTTL = 600
-
-	// Each query to Docker needs a descriptor. The limit for one container is that of Docker's resolver.
-	maxForwarded    = 1024
-	maxAllForwarded = 16 * maxForwarded
-	// reserve is beyond both, for Docker's own names.
-	reserve = 256
+	// replicaTTL is that of containers on the cluster's networks, whose names follow their health.
+	replicaTTL = 5
 )
 
 // request is a query of the container.
@@ -50,61 +47,143 @@ func (q request) isOrdinary() bool {
 	return q.Question[0].Qclass == wire.ClassINET && q.Question[0].Qtype != wire.TypeANY
 }
 
-// resolver decides who responds to one container.
-type resolver struct {
-	*Proxies
-	sandbox string
-	dial    func(ctx context.Context, tcp bool) (net.Conn, error) // to Docker's resolver
-
-	awaited   sync.Once
-	forwarded atomic.Int32
+// isForAddresses reports whether Docker responds to the query by a container's name.
+func (q request) isForAddresses() bool {
+	return slices.Contains([]uint16{wire.TypeA, wire.TypeAAAA, wire.TypeMX}, q.Question[0].Qtype)
 }
 
-// resolve returns the first of these responses, or nil if the node drops the query:
-//
-//  1. Docker's own names, and for a container with --dns all names that its servers have.
-//  2. The node's DNS server, with Docker's resolver in place of the host's upstreams.
-func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
-	docker := &exchange{resolver: r, ctx: ctx, query: q, done: make(chan struct{})}
-	client := r.containers.Address(r.sandbox)
-	if !q.isOrdinary() || !client.IsValid() {
-		return docker.await(ctx)
-	}
-	facts := r.awaitFacts()
-	if m := docker.preferred(facts); m != nil {
-		return m
-	}
+// isForDocker reports whether Docker looks at its own names for the query.
+func (q request) isForDocker() bool {
+	return q.isForAddresses() || q.Question[0].Qtype == wire.TypePTR || q.Question[0].Qtype == wire.TypeSRV
+}
 
-	own := &plugin.ClientResolver{Exchange: docker.forward, Exclusive: facts == nil || facts.OwnServers}
-	m, err := r.Query(ctx, q.Msg, netip.AddrPortFrom(client, q.port), q.tcp, own)
-	switch {
-	case errors.Is(err, plugin.ErrDrop):
-		return nil
-	case err != nil, m.Rcode == wire.RcodeRefused, docker.hasGiven(m):
-		return docker.await(ctx)
-	case m.Rcode == wire.RcodeSuccess:
-		return m
-	case facts != nil && facts.OwnServers:
-		return docker.await(ctx)
-	case wire.CountLabel(q.Question[0].Name) == 1 && isDockersOwn(docker.within(possibleTime)):
-		return docker.await(ctx) // a container that has started a moment ago
+// respond returns a response as Docker's resolver writes it.
+func (q request) respond(rcode int, addrs []netip.Addr, ttl uint32) *wire.Msg {
+	m := new(wire.Msg).SetRcode(q.Msg, rcode)
+	m.RecursionAvailable = true
+	m.Answer = plugin.Addresses(q.Question[0].Name, q.Question[0].Qtype, addrs, ttl)
+	rand.Shuffle(len(m.Answer), func(i, j int) { m.Answer[i], m.Answer[j] = m.Answer[j], m.Answer[i] })
+	if !q.tcp {
+		m.Truncate((&plugin.Query{Msg: q.Msg}).Bufsize())
 	}
 	return m
 }
 
-// awaitFacts returns nil if they are unknown. Only the first queries wait for them.
-func (r *resolver) awaitFacts() *Facts {
+// resolver responds to one container.
+type resolver struct {
+	*Proxies
+	sandbox string
+	network network
+
+	awaited   sync.Once
+	forwarded atomic.Int32
+	cache     cache
+}
+
+// resolve returns the response of the owner that the table of precedence names, or nil if the node drops the query.
+func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
+	docker := r.newExchange(ctx, q, r.askDocker)
+	from := r.containers.Address(r.sandbox)
+	if !from.IsValid() {
+		return docker.await(ctx)
+	}
+	facts := r.awaitFacts(ctx, from)
+	upstream := r.newUpstream(ctx, q, facts)
+	if !q.isOrdinary() {
+		return upstream.await(ctx)
+	}
+	if facts != nil && r.Cluster.Wait(ctx, facts.Rev) != nil {
+		return failure(q.Msg)
+	}
+	name := strings.TrimSuffix(plugin.Canonical(q.Question[0].Name), ".")
+	client := r.Cluster.ClientAt(from)
+	isUnlisted := facts == nil || facts.Incomplete || client.Undescribed
+	if isUnlisted && q.isForDocker() && !strings.Contains(name, ".svc.") && isDockersOwn(docker.within(possibleTime)) {
+		return docker.await(ctx)
+	}
+
+	d := r.Cluster.Decide(ctx, precedence.Query{From: from, Name: name, Type: q.Question[0].Qtype})
+	local := d.Addrs(client.Node)
+	switch {
+	case d.IsRuntimes() && !q.isForAddresses():
+		return upstream.await(ctx)
+	case d.IsLink():
+		return q.ofDocker(docker.within(knownTime), &d)
+	case d.IsRuntimes() && !r.containers.IsCurrent():
+		return r.askOnNetwork(ctx, q, &d)
+	case d.Fails():
+		return q.respond(wire.RcodeNameError, nil, 0)
+	case d.IsRuntimes():
+		return q.respond(wire.RcodeSuccess, local, dockerTTL)
+	case d.Row != precedence.Cluster && len(local) > 0 && q.isForAddresses(): // as in Docker, replicas on this host
+		return q.respond(wire.RcodeSuccess, local, replicaTTL)
+	case d.Row == precedence.World && q.isForDocker() && facts.has(name, client):
+		if m := docker.within(knownTime); isDockersOwn(m) || isEmpty(m) {
+			return m
+		}
+	}
+	return r.askNode(ctx, netip.AddrPortFrom(from, q.port), facts, upstream)
+}
+
+// askNode asks the node's DNS server, with the container's upstreams in place of the host's.
+func (r *resolver) askNode(ctx context.Context, from netip.AddrPort, facts *Facts, upstream *exchange) *wire.Msg {
+	own := &plugin.ClientResolver{Exchange: upstream.forward, Exclusive: facts == nil || facts.OwnServers,
+		Guards: func() bool { return !r.sourceTo(facts).IsValid() }}
+	m, err := r.Cluster.QueryFor(ctx, upstream.query.Msg, from, upstream.query.tcp, own)
+	switch {
+	case errors.Is(err, plugin.ErrDrop):
+		return nil
+	case err != nil:
+		return failure(upstream.query.Msg)
+	case m.Rcode == wire.RcodeRefused, upstream.hasGiven(m):
+		return upstream.await(ctx)
+	}
+	return m
+}
+
+// askOnNetwork asks Docker for NAME.NETWORK, because the last addresses of the owner may be another container's by now.
+func (r *resolver) askOnNetwork(ctx context.Context, q request, d *precedence.Decision) *wire.Msg {
+	qualified := q.Copy()
+	qualified.Question[0].Name = d.Name + "." + d.Network + "."
+	return q.ofDocker(r.newExchange(ctx, request{Msg: qualified, tcp: q.tcp}, r.askDocker).within(knownTime), d)
+}
+
+// ofDocker takes the addresses of an owner from Docker's response. Docker forwards the name of one that is stopped.
+func (q request) ofDocker(m *wire.Msg, d *precedence.Decision) *wire.Msg {
+	var addrs []netip.Addr
+	for _, rr := range m.Answer {
+		addrs = append(addrs, plugin.AddressOf(rr))
+	}
+	known := d.Addrs("")
+	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool {
+		return !slices.Contains(known, a) && (d.Shared || a.Is4() && !a.IsPrivate())
+	})
+	switch {
+	case isEmpty(m), isDockersOwn(m) && len(addrs) > 0:
+		response := q.respond(wire.RcodeSuccess, addrs, dockerTTL)
+		response.Truncated = response.Truncated || m.Truncated
+		return response
+	case m.Rcode == wire.RcodeServerFailure:
+		return failure(q.Msg)
+	}
+	return q.respond(wire.RcodeNameError, nil, 0)
+}
+
+// awaitFacts returns nil if they are unknown. Only the first queries wait for them, and for the container's description.
+func (r *resolver) awaitFacts(ctx context.Context, from netip.Addr) *Facts {
 	r.awaited.Do(func() {
-		timeout := time.After(factsTime)
-		for {
+		ctx, cancel := context.WithTimeout(ctx, factsTime)
+		defer cancel()
+		for ctx.Err() == nil {
+			applied := r.Cluster.Changed()
 			facts, changed := r.containers.Facts(r.sandbox)
-			if facts != nil {
+			if facts != nil && !r.Cluster.ClientAt(from).Undescribed {
 				return
 			}
 			select {
 			case <-changed:
-			case <-timeout:
-				return
+			case <-applied:
+			case <-ctx.Done():
 			}
 		}
 	})
@@ -118,138 +197,9 @@ func isDockersOwn(m *wire.Msg) bool {
 	return len(m.Answer) > 0 && !m.Authoritative && len(m.Ns) == 0 && !slices.ContainsFunc(m.Answer, forwarded)
 }
 
-// ask sends a query to Docker's resolver. Nil: there is no response.
-func (r *resolver) ask(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
-	excess := max(r.forwarded.Add(1)-maxForwarded, r.allForwarded.Add(1)-maxAllForwarded)
-	defer r.forwarded.Add(-1)
-	defer r.allForwarded.Add(-1)
-	if excess > reserve || excess > 0 && !r.awaitFacts().has(q) {
-		return nil
-	}
-	c, err := r.dial(ctx, tcp)
-	if err != nil {
-		return nil
-	}
-	defer c.Close()
-	defer context.AfterFunc(ctx, func() { c.Close() })()
-	// Docker passes on the responses of upstreams that ignore the client's size limit.
-	conn := &wire.Conn{Conn: c, UDPSize: wire.DefaultMsgSize}
-	if opt := q.IsEdns0(); opt != nil {
-		conn.UDPSize = max(conn.UDPSize, opt.UDPSize())
-	}
-	if conn.WriteMsg(q) != nil {
-		return nil
-	}
-	for {
-		m, err := conn.ReadMsg()
-		if err != nil {
-			return nil
-		}
-		if m.Id == q.Id { // otherwise it is late, and for an earlier socket with this port
-			return m
-		}
-	}
+// isEmpty reports whether a response is Docker's for a container without a record of the type.
+func isEmpty(m *wire.Msg) bool {
+	return m.Rcode == wire.RcodeSuccess && !m.Authoritative && len(m.Answer)+len(m.Ns) == 0
 }
 
 func failure(q *wire.Msg) *wire.Msg { return new(wire.Msg).SetRcode(q, wire.RcodeServerFailure) }
-
-// exchange passes the container's query to Docker's resolver: unchanged, at most once, and only if it is needed.
-type exchange struct {
-	*resolver
-	ctx   context.Context // of the query
-	query request
-
-	start    sync.Once
-	done     chan struct{}
-	response *wire.Msg
-	answered atomic.Bool // the response is from Docker
-}
-
-// await returns Docker's response, or SERVFAIL if ctx ends first.
-func (e *exchange) await(ctx context.Context) *wire.Msg {
-	e.start.Do(func() {
-		q := e.query.Copy() // packing writes to its OPT record
-		go e.part.Do(func() {
-			m := e.ask(e.ctx, q, e.query.tcp)
-			e.answered.Store(m != nil)
-			e.response = cmp.Or(m, failure(q))
-			close(e.done)
-		})
-	})
-	select {
-	case <-e.done:
-		return e.response
-	case <-ctx.Done():
-		return failure(e.query.Msg)
-	}
-}
-
-func (e *exchange) within(limit time.Duration) *wire.Msg {
-	ctx, cancel := context.WithTimeout(e.ctx, limit)
-	defer cancel()
-	return e.await(ctx)
-}
-
-// preferred returns Docker's response if it precedes the node's, or else nil. Docker forwards the names that it lacks,
-// so it gets only those that it may have: cluster names neither leak to an upstream nor wait for it.
-func (e *exchange) preferred(facts *Facts) *wire.Msg {
-	isDockerType := slices.Contains(dockerTypes, e.query.Question[0].Qtype)
-	switch {
-	case isDockerType && facts.has(e.query.Msg):
-		m := e.within(knownTime)
-		away := facts.Restarting || !e.answered.Load()
-		if away && slices.Contains(facts.Foreign, plugin.Canonical(e.query.Question[0].Name)) {
-			return m // that container still runs, and the cluster's db is not this project's
-		}
-		return successful(m)
-	case facts != nil && facts.OwnServers:
-		return successful(e.await(e.ctx))
-	case !isDockerType:
-	case facts == nil || facts.Incomplete:
-		if m := e.within(possibleTime); isDockersOwn(m) {
-			return m
-		}
-	}
-	return nil
-}
-
-// dockerTypes are the types for which Docker looks at its own names.
-var dockerTypes = []uint16{wire.TypeA, wire.TypeAAAA, wire.TypeMX, wire.TypePTR, wire.TypeSRV}
-
-func successful(m *wire.Msg) *wire.Msg {
-	if m.Rcode != wire.RcodeSuccess {
-		return nil
-	}
-	return m
-}
-
-// forward implements plugin.ClientResolver.Exchange.
-func (e *exchange) forward(ctx context.Context, q *wire.Msg) *wire.Msg {
-	if q.Question[0] == e.query.Question[0] {
-		return e.await(ctx).Copy()
-	}
-	m := e.ask(ctx, q, e.query.tcp)
-	if m != nil && m.Truncated && !e.query.tcp {
-		m = e.ask(ctx, q, true)
-	}
-	return cmp.Or(m, failure(q))
-}
-
-// hasGiven reports whether the node's response only repeats Docker's. The container then gets the original, with its
-// flags, order and EDNS options.
-func (e *exchange) hasGiven(m *wire.Msg) bool {
-	select {
-	case <-e.done:
-	default:
-		return false
-	}
-	original := e.response.Answer
-	if m.Rcode != e.response.Rcode || len(m.Answer) != len(original) && !m.Truncated {
-		return false
-	}
-	return !slices.ContainsFunc(m.Answer, func(rr wire.RR) bool {
-		return !slices.ContainsFunc(original, func(o wire.RR) bool {
-			return wire.IsDuplicate(o, rr) && o.Header().Ttl == rr.Header().Ttl
-		})
-	})
-}

@@ -4,30 +4,38 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/dns/precedence"
 	"nodenet/test/harness/bubble"
 )
 
 // oneContainer implements Containers.
 type oneContainer struct {
 	facts *Facts
+	stale bool
 	left  atomic.Bool
 }
 
+var ofContainer = netip.MustParseAddr("10.244.0.2")
+
 func (c *oneContainer) Facts(string) (*Facts, <-chan struct{}) { return c.facts, nil }
+func (c *oneContainer) Policed(string) []netip.Addr            { return nil }
+func (c *oneContainer) IsCurrent() bool                        { return !c.stale }
 
 func (c *oneContainer) Address(string) netip.Addr {
 	if c.left.Load() {
 		return netip.Addr{}
 	}
-	return netip.MustParseAddr("10.244.0.2")
+	return ofContainer
 }
 
 // The records of those who may have a name.
@@ -50,61 +58,106 @@ func reply(q *wire.Msg, with string) *wire.Msg {
 	return m
 }
 
-func nodeWith(response string) Node {
-	return Node{Query: func(ctx context.Context, q *wire.Msg, _ netip.AddrPort, _ bool, own *plugin.ClientResolver) (*wire.Msg, error) {
-		if response == forwards {
-			return own.Exchange(ctx, q), nil
-		}
-		return reply(q, response), nil
-	}}
+// oneName implements Cluster, with the same decision and response for all names.
+type oneName struct {
+	decision precedence.Decision
+	response string
+	flushes  uint64
 }
 
-func dockerWith(response string) net.Conn {
+func (*oneName) ClientAt(netip.Addr) *precedence.Client { return &precedence.Client{Node: "here"} }
+func (*oneName) Wait(context.Context, uint64) error     { return nil }
+func (*oneName) Changed() <-chan struct{}               { return nil }
+func (n *oneName) Flushes() uint64                      { return n.flushes }
+
+func (n *oneName) Decide(context.Context, precedence.Query) precedence.Decision { return n.decision }
+
+func (n *oneName) QueryFor(ctx context.Context, q *wire.Msg, _ netip.AddrPort, _ bool,
+	own *plugin.ClientResolver) (*wire.Msg, error) {
+	if n.response == forwards {
+		return own.Exchange(ctx, q), nil
+	}
+	return reply(q, n.response), nil
+}
+
+// docker implements network.
+type docker struct {
+	response string
+	queries  atomic.Int32
+	proxied  bool
+}
+
+func (*docker) sourceTo(netip.Addr) netip.Addr { return ofContainer }
+func (d *docker) isDirect() bool               { return !d.proxied }
+
+func (d *docker) dialDocker(context.Context, bool) (net.Conn, error) {
+	d.queries.Add(1)
 	ours, dockers := net.Pipe()
 	go func() {
 		conn := wire.Conn{Conn: dockers}
-		if q, err := conn.ReadMsg(); err == nil && response != silent {
-			_ = conn.WriteMsg(reply(q, response))
+		if q, err := conn.ReadMsg(); err == nil && d.response != silent {
+			_ = conn.WriteMsg(reply(q, d.response))
 		}
 	}()
-	return ours
+	return ours, nil
 }
 
-func TestPrecedence(t *testing.T) {
-	known := &Facts{Names: []map[string]bool{{"db.": true}}, Foreign: []string{"db."}}
-	restarting := &Facts{Names: known.Names, Foreign: known.Foreign, Restarting: true}
+func (r *resolver) lookUp(t *testing.T, name string) *wire.Msg {
+	return r.resolve(t.Context(), request{Msg: new(wire.Msg).SetQuestion(name, wire.TypeA)})
+}
+
+// owned returns a decision for a container of this host, which runs if it has an address.
+func owned(d precedence.Decision, address string) precedence.Decision {
+	h := &precedence.Holder{Node: "here"}
+	d.Name = "db"
+	d.Owner = []*precedence.Holder{h}
+	if address != "" {
+		h.Addrs = []netip.Addr{netip.MustParseAddr(address)}
+		d.Serving = d.Owner
+	}
+	return d
+}
+
+func TestOwnerResponds(t *testing.T) {
+	var world precedence.Decision
+	cluster := precedence.Decision{Row: precedence.Networks, Name: "db", Namespace: "shop", Service: true}
+	bridge := precedence.Decision{Row: precedence.Host, Network: "blog_default"}
+	shared := precedence.Decision{Row: precedence.Project, Network: "proxy", Shared: true}
+	known := &Facts{Names: []map[string]bool{{"db": true}}}
+	current := func(f *Facts) *oneContainer { return &oneContainer{facts: f} }
+	stale := func() *oneContainer { return &oneContainer{facts: &Facts{}, stale: true} }
 	for name, tt := range map[string]struct {
-		facts              *Facts
+		container          *oneContainer
+		decision           precedence.Decision
 		node, docker, want string
 		dockerQueries      int32
 	}{
-		"cluster before upstream":      {&Facts{}, ofCluster, ofUpstream, ofCluster, 0},
-		"Docker before cluster":        {known, ofCluster, ofDocker, ofDocker, 1},
-		"dockerd hangs":                {known, ofCluster, silent, "SERVFAIL", 1},
-		"dockerd restores its names":   {restarting, ofCluster, "NXDOMAIN", "NXDOMAIN", 1},
-		"public name":                  {&Facts{}, forwards, ofUpstream, ofUpstream, 1},
-		"node without forward":         {&Facts{}, "REFUSED", ofUpstream, ofUpstream, 1},
-		"neighbour that has stopped":   {known, ofCluster, "NXDOMAIN", ofCluster, 1},
-		"neighbour that has started":   {&Facts{}, "NXDOMAIN", ofDocker, ofDocker, 1},
-		"denied by the cluster":        {&Facts{}, "NXDOMAIN", ofUpstream, "NXDOMAIN", 1},
-		"--dns before cluster":         {&Facts{OwnServers: true}, ofCluster, ofUpstream, ofUpstream, 1},
-		"--dns lacks the name":         {&Facts{OwnServers: true}, ofCluster, "NXDOMAIN", ofCluster, 1},
-		"service of Swarm":             {&Facts{Incomplete: true}, ofCluster, ofDocker, ofDocker, 1},
-		"at boot, Docker's name":       {nil, ofCluster, ofDocker, ofDocker, 1},
-		"at boot, the upstream's name": {nil, ofCluster, ofUpstream, ofCluster, 1},
-		"at boot, a dead upstream":     {nil, ofCluster, silent, ofCluster, 1},
+		"cluster before upstream":     {current(&Facts{}), cluster, ofCluster, ofUpstream, ofCluster, 0},
+		"cluster before --dns":        {current(&Facts{OwnServers: true}), cluster, ofCluster, ofUpstream, ofCluster, 0},
+		"replica on this host":        {current(known), owned(cluster, "10.244.0.9"), ofCluster, ofDocker, "10.244.0.9", 0},
+		"neighbour":                   {current(known), owned(bridge, "172.18.0.2"), ofCluster, silent, ofDocker, 0},
+		"stopped neighbour":           {current(&Facts{}), owned(bridge, ""), ofCluster, ofUpstream, "NXDOMAIN", 0},
+		"neighbour that has started":  {stale(), owned(bridge, ""), ofCluster, ofDocker, ofDocker, 1},
+		"neighbour that has stopped":  {stale(), owned(bridge, "172.18.0.2"), ofCluster, ofUpstream, "NXDOMAIN", 1},
+		"upstream with Docker's TTL":  {stale(), owned(bridge, ""), ofCluster, "600 A 192.0.2.1", "NXDOMAIN", 1},
+		"another project's neighbour": {stale(), owned(shared, "172.18.0.9"), ofCluster, ofDocker, "NXDOMAIN", 1},
+		"dockerd hangs":               {stale(), owned(bridge, "172.18.0.2"), ofCluster, silent, "SERVFAIL", 1},
+		"name that only Docker has":   {current(known), world, "NXDOMAIN", ofDocker, ofDocker, 1},
+		"public name":                 {current(&Facts{}), world, forwards, ofUpstream, ofUpstream, 1},
+		"node without forward":        {current(&Facts{}), world, "REFUSED", ofUpstream, ofUpstream, 1},
+		"service of Swarm":            {current(&Facts{Incomplete: true}), cluster, ofCluster, ofDocker, ofDocker, 1},
+		"at boot, Docker's name":      {current(nil), cluster, ofCluster, ofDocker, ofDocker, 1},
+		"at boot, the upstream's":     {current(nil), cluster, ofCluster, ofUpstream, ofCluster, 1},
+		"at boot, a dead upstream":    {current(nil), cluster, ofCluster, silent, ofCluster, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				var queries atomic.Int32
-				r := resolver{Proxies: New(nodeWith(tt.node), &oneContainer{facts: tt.facts}, nil)}
-				r.dial = func(context.Context, bool) (net.Conn, error) {
-					queries.Add(1)
-					return dockerWith(tt.docker), nil
-				}
-				got := plugintest.Data(r.resolve(t.Context(), request{Msg: new(wire.Msg).SetQuestion("Db.", wire.TypeA)}))
-				if !strings.HasSuffix(tt.want, got) || queries.Load() != tt.dockerQueries {
-					t.Errorf("%s after %d queries to Docker, want %s after %d", got, queries.Load(), tt.want, tt.dockerQueries)
+				d := &docker{response: tt.docker}
+				node := Node{Cluster: &oneName{decision: tt.decision, response: tt.node}}
+				r := resolver{Proxies: New(node, tt.container, nil), network: d}
+				got := plugintest.Data(r.lookUp(t, "Db."))
+				if !strings.HasSuffix(tt.want, got) || d.queries.Load() != tt.dockerQueries {
+					t.Errorf("%s after %d queries to Docker, want %s after %d", got, d.queries.Load(), tt.want, tt.dockerQueries)
 				}
 			})
 		})
@@ -112,12 +165,41 @@ func TestPrecedence(t *testing.T) {
 }
 
 func TestDeadUpstreamLeavesRoomForDockersNames(t *testing.T) {
-	r := resolver{Proxies: New(nodeWith(forwards), &oneContainer{facts: &Facts{Names: []map[string]bool{{"db.": true}}}}, nil)}
-	r.dial = func(context.Context, bool) (net.Conn, error) { return dockerWith(ofDocker), nil }
+	container := &oneContainer{facts: &Facts{Names: []map[string]bool{{"db": true}}}}
+	r := resolver{Proxies: New(Node{Cluster: &oneName{response: forwards}}, container, nil), network: &docker{response: ofDocker}}
 	r.forwarded.Store(maxForwarded)
 	for name, want := range map[string]string{"db.": "172.18.0.2", "example.com.": "SERVFAIL"} {
-		if got := plugintest.Data(r.resolve(t.Context(), request{Msg: new(wire.Msg).SetQuestion(name, wire.TypeA)})); got != want {
+		if got := plugintest.Data(r.lookUp(t, name)); got != want {
 			t.Errorf("%s: %s, want %s", name, got, want)
 		}
 	}
+}
+
+func TestCache(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		d := &docker{response: ofUpstream}
+		cluster := &oneName{response: forwards}
+		r := resolver{Proxies: New(Node{Cluster: cluster}, &oneContainer{facts: &Facts{}}, nil), network: d}
+		var ttls []uint32
+		for _, before := range []func(){
+			func() {},
+			func() { time.Sleep(10 * time.Second) }, // the clock is virtual
+			func() { time.Sleep(cacheTime) },
+			func() { time.Sleep(time.Second); cluster.flushes++ },
+			func() { time.Sleep(time.Second); d.proxied = true },
+		} {
+			before()
+			ttls = append(ttls, r.lookUp(t, "example.com.").Answer[0].Header().Ttl)
+		}
+		if want := []uint32{60, 50, 60, 60, 60}; !slices.Equal(ttls, want) || d.queries.Load() != 4 {
+			t.Errorf("TTLs %v after %d queries to Docker, want %v after 4", ttls, d.queries.Load(), want)
+		}
+		d.response = "NXDOMAIN"
+		d.proxied = false
+		r.lookUp(t, "none.example.com.")
+		r.lookUp(t, "none.example.com.")
+		if d.queries.Load() != 6 {
+			t.Error("a denial without a SOA was cached")
+		}
+	})
 }

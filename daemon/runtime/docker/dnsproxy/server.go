@@ -3,7 +3,6 @@ package dnsproxy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -13,12 +12,11 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/internal/base/backoff"
-	"nodenet/internal/base/fdstore"
-	"nodenet/lb/dnsredirect"
+	"nodenet/internal/base/supervise"
 )
 
 const (
-	// These limits are for each container. Queries that wait for a dead upstream leave room for others.
+	// These limits are for each server. Queries that wait for a dead upstream leave room for others.
 	maxQueries     = 2 * maxForwarded
 	maxConnections = 64
 
@@ -28,100 +26,41 @@ const (
 	linger    = 100 * time.Millisecond
 )
 
-// server has the sockets in one sandbox.
-type server struct {
-	*Proxies
-	sandbox  string
-	ns       namespace
-	udp      *net.UDPConn
-	tcp      *net.TCPListener
-	resolver resolver
+// Handler returns the response to a query; nil: there is none.
+type Handler func(ctx context.Context, q *wire.Msg, from netip.AddrPort, tcp bool) *wire.Msg
+
+// Server responds on sockets that another process may take over.
+type Server struct {
+	handler Handler
+	part    *supervise.Part
 
 	reading, responding context.Context
 	stopReading, abort  context.CancelFunc
 	work                sync.WaitGroup
 }
 
-// listen serves the namespace at path, with the sockets of the previous process if it has left them.
-func listen(ps *Proxies, sandbox, path string) (*server, error) {
-	ns, err := openNamespace(path)
-	if err != nil {
-		return nil, err
-	}
-	s := &server{Proxies: ps, sandbox: sandbox, ns: ns}
-	if err := ns.do(s.open); err != nil {
-		s.dropKept()
-		s.close()
-		return nil, fmt.Errorf("listen in its network namespace: %w", err)
-	}
-	s.resolver = resolver{Proxies: ps, sandbox: sandbox, dial: ns.dialDocker}
+// NewServer returns one without sockets.
+func NewServer(h Handler, part *supervise.Part) *Server {
+	s := &Server{handler: h, part: part}
 	s.reading, s.stopReading = context.WithCancel(context.Background())
 	s.responding, s.abort = context.WithCancel(context.Background())
-	s.work.Go(s.serveUDP)
-	s.work.Go(s.serveTCP)
-	return s, nil
+	return s
 }
 
-func (s *server) keptAs(network string) string { return network + "-" + s.sandbox }
-
-// open listens at the address of Docker's resolver, which a container's firewall admits. If the service manager cannot
-// keep a socket, that costs only the queries during a restart.
-func (s *server) open() (err error) {
-	at := netip.AddrPortFrom(dnsredirect.Embedded.Addr(), 0)
-	s.udp, _ = s.Keeper.Open(s.keptAs("udp"), "udp", at).(*net.UDPConn)
-	if s.udp == nil {
-		s.udp, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at))
-		if err != nil {
-			return err
-		}
-		_ = s.Keeper.Keep(s.keptAs("udp"), s.udp)
-	}
-	s.tcp, _ = s.Keeper.Open(s.keptAs("tcp"), "tcp", at).(*net.TCPListener)
-	if s.tcp == nil {
-		s.tcp, err = net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(at))
-		if err != nil {
-			return err
-		}
-		_ = s.Keeper.Keep(s.keptAs("tcp"), s.tcp)
-	}
-	_ = s.udp.SetReadBuffer(1 << 20) // for the queries of a restart; the kernel may grant less
-	return nil
-}
-
-func (s *server) udpPort() uint16 { return fdstore.Addr(s.udp).Port() }
-func (s *server) tcpPort() uint16 { return fdstore.Addr(s.tcp).Port() }
-
-// drain stops reading, and waits for the pending responses.
-func (s *server) drain() {
+// Drain stops reading, and waits for the pending responses. The sockets stay open.
+func (s *Server) Drain() {
 	s.stopReading()
-	_ = s.udp.SetReadDeadline(time.Now())
-	_ = s.tcp.SetDeadline(time.Now())
 	defer time.AfterFunc(drainTime, s.abort).Stop()
 	s.work.Wait()
 }
 
-func (s *server) dropKept() {
-	s.Keeper.Drop(s.keptAs("udp"))
-	s.Keeper.Drop(s.keptAs("tcp"))
-}
-
-func (s *server) close() {
-	if s.udp != nil {
-		s.udp.Close()
-	}
-	if s.tcp != nil {
-		s.tcp.Close()
-	}
-	s.ns.Close()
-}
-
 // survives reports whether a loop continues after the error of a socket.
-func (s *server) survives(err error) bool {
+func (s *Server) survives(err error) bool {
 	return !errors.Is(err, os.ErrDeadlineExceeded) && backoff.Sleep(s.reading, linger)
 }
 
 // spawn runs f in the background once one of the slots is free.
-func (s *server) spawn(slots chan struct{}, f func()) {
+func (s *Server) spawn(slots chan struct{}, f func()) {
 	slots <- struct{}{}
 	s.work.Go(func() {
 		defer func() { <-slots }()
@@ -129,40 +68,48 @@ func (s *server) spawn(slots chan struct{}, f func()) {
 	})
 }
 
-func (s *server) serveUDP() {
-	slots := make(chan struct{}, maxQueries)
-	buf := make([]byte, wire.DefaultMsgSize)
-	for {
-		n, from, err := s.udp.ReadFromUDPAddrPort(buf)
-		if err != nil && !s.survives(err) {
-			return
-		}
-		q := new(wire.Msg)
-		if err != nil || q.Unpack(buf[:n]) != nil {
-			continue
-		}
-		s.spawn(slots, func() {
-			if response := s.respond(request{Msg: q, port: from.Port()}); response != nil {
-				_, _ = s.udp.WriteToUDPAddrPort(response, from) // the client repeats its query
+// ServeUDP reads from a socket in the background.
+func (s *Server) ServeUDP(c *net.UDPConn) {
+	context.AfterFunc(s.reading, func() { _ = c.SetReadDeadline(time.Now()) }) // it fails if the socket is closed
+	s.work.Go(func() {
+		slots := make(chan struct{}, maxQueries)
+		buf := make([]byte, wire.DefaultMsgSize)
+		for {
+			n, from, err := c.ReadFromUDPAddrPort(buf)
+			if err != nil && !s.survives(err) {
+				return
 			}
-		})
-	}
+			q := new(wire.Msg)
+			if err != nil || q.Unpack(buf[:n]) != nil {
+				continue
+			}
+			s.spawn(slots, func() {
+				if response := s.respond(q, from, false); response != nil {
+					_, _ = c.WriteToUDPAddrPort(response, from) // the client repeats its query
+				}
+			})
+		}
+	})
 }
 
-func (s *server) serveTCP() {
-	slots := make(chan struct{}, maxConnections)
-	for {
-		c, err := s.tcp.AcceptTCP()
-		if err == nil {
-			s.spawn(slots, func() { s.serveConnection(c) })
-		} else if !s.survives(err) {
-			return
+// ServeTCP accepts connections in the background.
+func (s *Server) ServeTCP(l *net.TCPListener) {
+	context.AfterFunc(s.reading, func() { _ = l.SetDeadline(time.Now()) }) // it fails if the socket is closed
+	s.work.Go(func() {
+		slots := make(chan struct{}, maxConnections)
+		for {
+			c, err := l.AcceptTCP()
+			if err == nil {
+				s.spawn(slots, func() { s.serveConnection(c) })
+			} else if !s.survives(err) {
+				return
+			}
 		}
-	}
+	})
 }
 
 // serveConnection responds to one query at a time, as Docker's resolver does.
-func (s *server) serveConnection(c *net.TCPConn) {
+func (s *Server) serveConnection(c *net.TCPConn) {
 	defer c.Close()
 	idle := time.AfterFunc(idleTime, func() { c.Close() })
 	defer idle.Stop()
@@ -178,7 +125,7 @@ func (s *server) serveConnection(c *net.TCPConn) {
 			return
 		}
 		idle.Stop()
-		response := s.respond(request{Msg: q, port: c.RemoteAddr().(*net.TCPAddr).AddrPort().Port(), tcp: true})
+		response := s.respond(q, c.RemoteAddr().(*net.TCPAddr).AddrPort(), true)
 		if response == nil {
 			return
 		}
@@ -190,13 +137,13 @@ func (s *server) serveConnection(c *net.TCPConn) {
 }
 
 // respond returns the packed response; nil: there is none.
-func (s *server) respond(q request) []byte {
+func (s *Server) respond(q *wire.Msg, from netip.AddrPort, tcp bool) []byte {
 	if q.Response {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(s.responding, queryTime)
 	defer cancel()
-	m := s.resolver.resolve(ctx, q)
+	m := s.handler(ctx, q, from, tcp)
 	if m == nil || s.responding.Err() != nil { // the client repeats its query, for the next process
 		return nil
 	}
