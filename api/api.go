@@ -365,9 +365,9 @@ type Description struct {
 	Stopping       bool // it has got its stop signal
 	MoreLabels     bool // Labels is not complete yet
 
-	Exposes bool     // it declares a port
-	Links   []string // aliases of --link
-	Search  []string // its search domains
+	Exposes bool              // it declares a port
+	Links   map[string]string // containers by their aliases of --link
+	Search  []string          // its search domains
 }
 
 // Attachment is the result of an attach.

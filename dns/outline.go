@@ -16,6 +16,8 @@ type Outline struct {
 	Diverts, Blocks bool
 	// Trusted are the clients that get all names.
 	Trusted []netip.Prefix
+	// Bridges are the subnets of Docker's own.
+	Bridges []netip.Prefix
 }
 
 // Outline describes the blocks in service.
@@ -23,6 +25,13 @@ func (s *Server) Outline() Outline {
 	o := Outline{Zone: s.searched}
 	if trusted := s.nearby.prefixes.Load(); trusted != nil {
 		o.Trusted = *trusted
+	}
+	if clients := s.nearby.clients.Load(); clients != nil && s.opt.DockerBridge != nil {
+		for _, subnet := range clients.Subnets {
+			if s.opt.DockerBridge(subnet.Interface) {
+				o.Bridges = append(o.Bridges, subnet.Prefix)
+			}
+		}
 	}
 	v := s.applied.Load()
 	if v != nil {
@@ -62,4 +71,11 @@ func (s *Server) IsConfined(a netip.Addr) bool {
 	}
 	confined, _ := c.confined(a)
 	return confined
+}
+
+// IsRestricted reports whether the client at an address is a device, or gets only the names of a guest LAN.
+func (s *Server) IsRestricted(a netip.Addr) bool {
+	q := plugin.Query{Client: netip.AddrPortFrom(a, 0)}
+	s.admits(new(block), &q)
+	return s.isDevice(a) || q.Guest != ""
 }

@@ -25,6 +25,7 @@ const (
 	tcpIdleTimeout  = 10 * time.Second // between questions
 	tcpHurry        = 2 * time.Second  // the same, when most connections are taken
 	tcpWriteTimeout = 10 * time.Second
+	tcpLinger       = 100 * time.Millisecond // at the end, for the query of a client that has just connected
 )
 
 // streamServer serves one socket over TCP or TLS. Questions of a connection
@@ -39,9 +40,9 @@ type streamServer struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // the accept loop and the connections
 
-	mu     sync.Mutex
-	conns  map[net.Conn]netip.Prefix // with their clients
-	closed bool
+	mu    sync.Mutex
+	conns map[net.Conn]netip.Prefix // with their clients
+	ends  time.Time                 // after it, no query is read; zero: the socket is open
 }
 
 // serveStream begins to accept. It calls failed when the socket fails.
@@ -108,7 +109,7 @@ func (t *streamServer) enter(c net.Conn, from netip.Addr) bool {
 			others++
 		}
 	}
-	if t.closed || others >= maxTCPPerClient {
+	if others >= maxTCPPerClient {
 		return false
 	}
 	t.conns[c] = client
@@ -125,6 +126,9 @@ func (t *streamServer) leave(c net.Conn) {
 func (t *streamServer) idle() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if !t.ends.IsZero() {
+		return time.Until(t.ends)
+	}
 	if len(t.conns) > maxTCPConns*3/4 {
 		return tcpHurry
 	}
@@ -142,9 +146,9 @@ func (s *Server) panicked(where string, err any) {
 func (t *streamServer) close(ctx context.Context) {
 	t.ln.Close()
 	t.mu.Lock()
-	t.closed = true
+	t.ends = time.Now().Add(tcpLinger)
 	for c := range t.conns {
-		_ = c.SetReadDeadline(time.Unix(1, 0)) // no more questions
+		_ = c.SetReadDeadline(t.ends) // it fails if the connection is closed
 	}
 	t.mu.Unlock()
 	stop := context.AfterFunc(ctx, func() {

@@ -49,13 +49,14 @@ func (n *Node) openDNSStandby() {
 		Socket:   standbySocketBeside(n.Config.Node.Socket),
 		View:     func() *state.View { return n.dns.View() },
 		Applied:  func() <-chan struct{} { return n.dns.Changed() },
+		Changed:  func() { reconcile.Wake(n.taken) },
 		Settings: (&standbySettings{n: n}).of,
 		Wanted: func(v *state.View) bool {
 			if !isUnit {
 				return len(n.docker.Sandboxes()) > 0
 			}
 			for e := range v.EndpointsOf(v.Self) {
-				if dnsstandby.IsClient(v, e) {
+				if dnsstandby.IsClient(v, e) && e.Kind != state.EndpointDevice {
 					return true
 				}
 			}
@@ -113,7 +114,8 @@ func (s *standbySettings) of(v *state.View) dnsstandby.Settings {
 	}
 	settings := dnsstandby.Settings{Outline: n.dns.Outline(), Self: string(v.Self), Resolver: resolver,
 		Peers: rules.AllFallbackAddrs(v), Servers: s.servers, OfDocker: s.ofDocker,
-		Clients: dnsstandby.ClientsOf(v, n.dns.IsConfined), Sandboxes: map[string]dnsstandby.Sandbox{}}
+		Sandboxes: map[string]dnsstandby.Sandbox{}}
+	settings.Clients, settings.Partial = dnsstandby.ClientsOf(v, n.dns)
 	settings.Namespaces = []string{spec.DefaultNamespace}
 	for i := range v.Networks {
 		settings.Namespaces = append(settings.Namespaces, v.Networks[i].Namespace)

@@ -183,7 +183,7 @@ func (n *Node) setLB(in *input) {
 		Clients: n.sync.trusted.For(in.view), Router: n.sync.router, Stale: n.sync.behind != nil,
 		Unrecorded: n.attachments.MayLackRecords(), BesideKubernetes: in.snapshot.BesideKubernetes(),
 		KeptPorts:      n.ports.KeptFromKubernetes(in.snapshot),
-		SharedResolver: n.kubernetes.SharesResolver(in.snapshot),
+		SharedResolver: n.kubernetes.SharesResolver(in.snapshot), DNSStandby: n.dnsStandby.Covers(),
 	}))
 }
 

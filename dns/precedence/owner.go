@@ -98,6 +98,9 @@ func (l *lookup) ownedBy(namespace string, isOwn func(*Holder) bool) (Decision, 
 	isForeign := func(h *Holder) bool { return h.Project != "" && l.Project != "" && h.Project != l.Project }
 	d.Service = slices.ContainsFunc(d.Owner, isBackend) && !slices.ContainsFunc(filter(all, isBackend), isForeign)
 	d.Exact = !d.Service
+	if d.Service {
+		d.Serving = l.healthy(d.Owner)
+	}
 	return d, true
 }
 

@@ -51,11 +51,11 @@ type Client struct {
 	// Undescribed is set until its runtime has reported its project and its own networks.
 	Undescribed bool
 
-	Namespaces []string // of its interfaces, in their order
-	Attached   []string // the networks of those interfaces
-	Networks   []string // of its runtime's own
-	Links      []string
-	Search     []string // domains of its resolv.conf
+	Namespaces []string          // of its interfaces, in their order
+	Attached   []string          // the networks of those interfaces
+	Networks   []string          // of its runtime's own
+	Links      map[string]string // containers by their aliases of --link
+	Search     []string          // domains of its resolv.conf
 }
 
 // Kind is a kind of client.
@@ -86,8 +86,8 @@ type Names interface {
 // Decision is the meaning of a name.
 type Decision struct {
 	Row Row
-	// Name is that of the owner in its Namespace, or on a Network of the client's runtime. With neither, it is a link,
-	// or in the row Cluster a name relative to the zone.
+	// Name is that of the owner in its Namespace, or on a Network of the client's runtime. With neither, it is relative
+	// to the zone.
 	Name, Namespace, Network string
 	// Service is set if the name resolves to the service of that name.
 	Service bool
@@ -106,16 +106,13 @@ type Decision struct {
 }
 
 // Fails reports whether nodenet has no address for the name. No upstream is asked then.
-func (d *Decision) Fails() bool { return d.IsStopped() || d.IsLink() || d.Undecided || d.EndsSearch }
+func (d *Decision) Fails() bool { return d.IsStopped() || d.Undecided || d.EndsSearch }
 
 // IsStopped reports whether the name fails, because none of its owner's containers runs.
 func (d *Decision) IsStopped() bool { return !d.Service && len(d.Owner) > 0 && len(d.Serving) == 0 }
 
-// IsRuntimes reports whether the owner is on a network of the client's runtime, or is a link.
-func (d *Decision) IsRuntimes() bool { return d.Network != "" || d.IsLink() }
-
-// IsLink reports whether the name is an alias of --link, which only Docker resolves.
-func (d *Decision) IsLink() bool { return d.Row == Host && d.Name != "" && len(d.Owner) == 0 }
+// IsRuntimes reports whether the owner is on a network of the client's runtime.
+func (d *Decision) IsRuntimes() bool { return d.Network != "" }
 
 // EndAddresses is for a query that Docker has forwarded while the daemon of its host is down. Docker would have
 // answered for a container on its own networks that still runs.
@@ -148,6 +145,13 @@ func Decide(c *Client, name string, names Names) Decision {
 	l := &lookup{Client: c, names: names, name: name}
 	if relative, ok := InZone(name, names.Zone()); ok {
 		return l.inZone(relative)
+	}
+	if target, isLink := c.Links[name]; isLink {
+		linked := &lookup{Client: c, names: names, name: target}
+		if d := linked.walk(); len(d.Owner) > 0 {
+			d.Exact = true
+			return d
+		}
 	}
 	return l.walk()
 }
@@ -242,15 +246,25 @@ func (l *lookup) inProject() (Decision, bool) {
 	if l.Project == "" {
 		return Decision{}, false
 	}
-	if d, found := l.onNetworks(l.Networks, l.name, l.isOfProject); found {
-		return d, true
-	}
+	onBridge, found := l.onNetworks(l.Networks, l.name, l.isOfProject)
 	for _, namespace := range l.Namespaces {
-		if d, found := l.ownedBy(namespace, l.isOfProject); found {
+		if d, inCluster := l.ownedBy(namespace, l.isOfProject); inCluster && (!found || takesOver(&d, &onBridge)) {
 			return d, true
 		}
 	}
-	return Decision{}, false
+	return onBridge, found
+}
+
+// takesOver reports whether the containers on a network of the runtime are replicas in a namespace too, and one of them
+// is stopped or unhealthy. A project of the same name elsewhere takes over nothing from one that has only its bridge.
+func takesOver(replicas, onBridge *Decision) bool {
+	lacksAny := func(list, of []*Holder) bool {
+		return slices.ContainsFunc(of, func(h *Holder) bool { return !slices.ContainsFunc(list, h.isSameContainer) })
+	}
+	if lacksAny(replicas.Owner, onBridge.Owner) || replicas.IsStopped() {
+		return false
+	}
+	return onBridge.IsStopped() || lacksAny(replicas.Serving, onBridge.Serving)
 }
 
 func (l *lookup) isOfProject(h *Holder) bool { return l.Project != "" && h.Project == l.Project }
@@ -262,9 +276,6 @@ func (l *lookup) isNeighbour(h *Holder) bool {
 }
 
 func (l *lookup) onHost() (Decision, bool) {
-	if slices.Contains(l.Links, l.name) {
-		return Decision{Name: l.name, Exact: true}, true
-	}
 	anyHolder := func(*Holder) bool { return true }
 	if d, found := l.onNetworks(l.Networks, l.name, anyHolder); found {
 		return d, true

@@ -39,9 +39,9 @@ type Container struct {
 
 // ContainerResolver has what else decides the meaning of names in a container.
 type ContainerResolver struct {
-	Networks []string `cbor:"1,keyasint,omitempty"` // of its runtime's own, sorted
-	Links    []string `cbor:"2,keyasint,omitempty"` // aliases of --link
-	Search   []string `cbor:"3,keyasint,omitempty"` // domains
+	Networks []string          `cbor:"1,keyasint,omitempty"` // of its runtime's own, sorted
+	Links    map[string]string `cbor:"2,keyasint,omitempty"` // containers by their aliases of --link
+	Search   []string          `cbor:"3,keyasint,omitempty"` // domains
 }
 
 func (c *Container) validate() error { return checkContainerNames(c.Names) }

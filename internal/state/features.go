@@ -40,6 +40,7 @@ func features() []Feature {
 		NewRule(FeatureClosedByDefault, "narrower trust and automatic encryption"),
 		NewRule(FeatureAllowFrom, "the label `"+LabelAllowFrom+"` on each node"),
 		NewRule(FeatureShortcut, "encryption without VXLAN on each node"),
+		NewRule(FeatureNameClaims, "the names of stopped containers on each node"),
 	}
 }
 

@@ -14,6 +14,14 @@ import (
 // KindNameClaim: class Owner, key "<runtime>/<container>", value NameClaim.
 const KindNameClaim Kind = "name-claim"
 
+// FeatureNameClaims is that of the nodes that maintain their claims. A node that goes back to an older version leaves
+// them as they are.
+const FeatureNameClaims = "name-claims"
+
+func (n *NodeView) hasNameClaims() bool {
+	return n != nil && slices.Contains(n.Features, FeatureNameClaims)
+}
+
 // NameClaim keeps the names of a container of Docker or Podman from its creation to its removal. An endpoint has them
 // only while the container runs.
 type NameClaim struct {
@@ -89,7 +97,10 @@ func nameClaimChanged(d *derivation, e edit) {
 
 // nameClaimsStep follows the records. The claims of a dead node count, but not those of one that is gone for good.
 func (d *derivation) nameClaimsStep() {
-	for owner := range d.dirty.owners {
+	for owner := range d.dirty.nodes {
+		if !d.dirty.forgotten && d.old.NodeByID(owner).hasNameClaims() == d.NodeByID(owner).hasNameClaims() {
+			continue
+		}
 		all := ID{Class: Owner, Kind: KindNameClaim, Owner: owner}
 		for r := range d.sn.tables.scan(all) {
 			d.dirty.nameClaims = append(d.dirty.nameClaims, r.ID)
@@ -99,7 +110,7 @@ func (d *derivation) nameClaimsStep() {
 		was := d.nameClaim(id)
 		r := d.sn.tables.get(id)
 		claim, ok := valueOf[NameClaim](r)
-		counts := ok && d.NodeByID(id.Owner) != nil && !d.gone.Record(r)
+		counts := ok && d.NodeByID(id.Owner).hasNameClaims() && !d.gone.Record(r)
 		switch {
 		case counts && (was == nil || was.NameClaim != claim):
 			d.nameClaims.put(&NameClaimView{NameClaim: claim, Owner: id.Owner})

@@ -29,6 +29,7 @@ type Host struct {
 	BesideKubernetes  bool // see lb.Local
 	KeptPorts         []spec.Port
 	SharedResolver    bool // see lb.Local
+	DNSStandby        bool // it answers at the resolver's address while the daemon is down
 	// Way returns the encrypted way to a node; nil: there is none.
 	Way func(state.NodeID) *api.EncryptedWay
 }
@@ -39,13 +40,16 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 	out := lb.Local{
 		Self: r.Self, Range: l.ServiceRange, Range6: l.ServiceRange6, Resolver: l.Resolver, NodeAddrs: h.Addrs,
 		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
-		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
+		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(),
 		Marks: l.Marks, DirectReplies: l.DirectReplies, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
 		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l), Entrances: r.entrances(v, &h),
 		Floating: floating(v, &r.Config.Node), Boundary: boundary(v, &h),
 		Stale: h.Stale, Unrecorded: h.Unrecorded, Translated: translated(v.NodeByID(v.Self)),
 		BesideKubernetes: h.BesideKubernetes, KeptPorts: h.KeptPorts,
 		SharedResolver: h.SharedResolver,
+	}
+	if !h.DNSStandby {
+		out.StandIns = standIns(v)
 	}
 	if web := r.Config.Node.Ingress; !web.Off {
 		out.WebPorts = slices.DeleteFunc([]uint16{web.HTTP, web.HTTPS}, func(port uint16) bool { return port == 0 })

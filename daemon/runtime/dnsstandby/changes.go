@@ -7,6 +7,7 @@ import (
 
 	"nodenet/dns/precedence"
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // namesSince returns how the names of a view differ from those of an older one, which may be nil. Nil: they do not.
@@ -60,22 +61,33 @@ func staticsOf(v *state.View) map[string][]netip.Addr {
 	return all
 }
 
-// ClientsOf returns the workloads of a view's own node by their addresses.
-func ClientsOf(v *state.View, isConfined func(netip.Addr) bool) map[netip.Addr]Client {
-	clients := map[netip.Addr]Client{}
+// Server describes the clients of the DNS server. See dns.Server.
+type Server interface {
+	IsConfined(netip.Addr) bool
+	IsRestricted(netip.Addr) bool
+}
+
+// ClientsOf returns the workloads of a view's own node by their addresses. Partial: it omits devices or guests, whose
+// responses only a daemon can write.
+func ClientsOf(v *state.View, s Server) (clients map[netip.Addr]Client, partial bool) {
+	clients = map[netip.Addr]Client{}
 	for e := range v.EndpointsOf(v.Self) {
 		if !IsClient(v, e) {
 			continue
 		}
 		for _, a := range e.Addrs {
-			clients[a] = Client{Client: *precedence.ClientOf(v, e), Confined: isConfined(a)}
+			if s.IsRestricted(a) {
+				partial = true
+			} else {
+				clients[a] = Client{Client: *precedence.ClientOf(v, e), Confined: s.IsConfined(a)}
+			}
 		}
 	}
-	return clients
+	return clients, partial
 }
 
 // IsClient reports whether an endpoint queries the resolver's address from an address of its own.
 func IsClient(v *state.View, e *state.EndpointView) bool {
 	network := v.Network(e.Network)
-	return network != nil && e.Mode != "host" && e.Kind != state.EndpointDevice && (!e.Lease || !network.OnLAN())
+	return e.Mode != spec.ModeHost && (!e.Lease || network != nil && !network.OnLAN())
 }

@@ -12,6 +12,7 @@ import (
 	"nodenet/daemon/runtime/docker/dnsproxy"
 	"nodenet/dns/plugin"
 	"nodenet/dns/precedence"
+	"nodenet/spec"
 )
 
 // lastView is what the daemon has sent. It implements precedence.Names, dnsproxy.Cluster and dnsproxy.Containers, and
@@ -72,17 +73,23 @@ func (v *lastView) static(name string) (addrs []netip.Addr, found bool) {
 	return addrs, found
 }
 
-// ClientAt implements dnsproxy.Cluster. Any other client that is answered may be a container on Docker's bridge.
+// ClientAt implements dnsproxy.Cluster.
 func (v *lastView) ClientAt(a netip.Addr) *precedence.Client {
 	if c, known := v.Clients[a]; known {
 		return &c.Client
 	}
-	return &precedence.Client{Kind: precedence.Workload}
+	if spec.Within(a, v.Bridges) {
+		return &precedence.Client{Kind: precedence.Workload}
+	}
+	return new(precedence.Client)
 }
 
 // Decide implements dnsproxy.Cluster.
 func (v *lastView) Decide(_ context.Context, q precedence.Query) precedence.Decision {
-	client := v.ClientAt(q.From)
+	return v.decide(v.ClientAt(q.From), q)
+}
+
+func (v *lastView) decide(client *precedence.Client, q precedence.Query) precedence.Decision {
 	d := precedence.Decide(client, q.Name, v)
 	if d.IsStopped() && d.Row != precedence.Host && d.Namespace != "" && d.AppliesTo(q.Name, q.Type) {
 		d.Owner = nil // a replica may have started on another node: QueryFor asks a peer
@@ -115,7 +122,7 @@ func (v *lastView) IsCurrent() bool { return false }
 
 // serversOf returns the upstreams for a client of the resolver's address.
 func (v *lastView) serversOf(client netip.Addr) []netip.Addr {
-	if c, known := v.Clients[client]; len(v.OfDocker) > 0 && client != v.Resolver && (!known || c.Kind == precedence.Docker) {
+	if len(v.OfDocker) > 0 && (spec.Within(client, v.Bridges) || v.Clients[client].Kind == precedence.Docker) {
 		return v.OfDocker
 	}
 	if client == v.Resolver { // it may be the host's own stub resolver, which would loop

@@ -36,6 +36,8 @@ type Options struct {
 	Wanted func(*state.View) bool
 	// Start starts the standby's process.
 	Start func(context.Context) error
+	// Changed is called when the result of Link.Covers has, and must not block.
+	Changed func()
 }
 
 // Link is the daemon's side. It is safe for concurrent use.
@@ -44,6 +46,7 @@ type Link struct {
 	store   store
 	wake    chan struct{}
 	failure atomic.Pointer[error]
+	covers  atomic.Bool
 
 	mu       sync.Mutex
 	conn     *conn // nil: no standby is connected
@@ -62,12 +65,24 @@ func Open(o Options) *Link {
 		left: map[string]bool{}, unsent: map[string]bool{}}
 	if returned, err := l.connect(); err == nil { // otherwise Run starts one, or reports why it cannot
 		l.store.inherit(returned)
+		l.covers.Store(len(o.Resolvers) > 0)
 	}
 	return l
 }
 
 // Store keeps sockets for the standby and the next daemon.
 func (l *Link) Store() fdstore.Store { return &l.store }
+
+// Covers reports whether the standby would answer all workloads at the resolver's address. Otherwise the kernel sends
+// their queries to other nodes in an outage.
+func (l *Link) Covers() bool { return l.covers.Load() }
+
+func (l *Link) noteCoverage() {
+	covers := l.conn != nil && len(l.Resolvers) > 0 && !l.settings.Partial
+	if l.covers.Swap(covers) != covers {
+		l.Changed()
+	}
+}
 
 // Wake says that the settings may have changed. It never blocks.
 func (l *Link) Wake() { reconcile.Wake(l.wake) }
@@ -157,6 +172,7 @@ func (l *Link) step(ctx context.Context, changed bool) (connected bool, err erro
 	if v == nil || l.ended {
 		return false, nil
 	}
+	defer l.noteCoverage()
 	if l.conn != nil && l.outdated { // this daemon answers meanwhile
 		l.disconnect()
 		if err := quit(l.Socket); err != nil {

@@ -59,8 +59,7 @@ func (p *Process) Run(ctx context.Context, ln *net.UnixListener) {
 
 	silence := time.NewTimer(time.Hour)
 	silence.Stop()
-	sweep := time.NewTicker(reconcile.Poll)
-	defer sweep.Stop()
+	sweep := reconcile.Beat(reconcile.Poll)
 	for {
 		select {
 		case e := <-events:
@@ -75,7 +74,8 @@ func (p *Process) Run(ctx context.Context, ln *net.UnixListener) {
 				return
 			}
 			p.takeOver()
-		case <-sweep.C:
+		case <-sweep:
+			sweep = reconcile.Beat(reconcile.Poll)
 			if _, err := os.Stat(ln.Addr().String()); err != nil || p.daemon == nil && p.isUseless(ctx) {
 				return
 			}

@@ -54,8 +54,45 @@ type query struct {
 func (v *lastView) answer(ctx context.Context, q query) *wire.Msg {
 	q.client = v.ClientAt(q.from)
 	q.name = strings.TrimSuffix(plugin.Canonical(q.Question[0].Name), ".")
+	if m := v.ofPublicDomain(ctx, q); m != nil {
+		return q.reply(m)
+	}
+	m := v.resolve(ctx, q)
+	if m.Rcode == wire.RcodeNameError && q.client.Kind == precedence.Machine { // the cluster's name comes second
+		q.client = &precedence.Client{Kind: precedence.Workload}
+		if d := precedence.Decide(q.client, q.name, v); d.Row == precedence.Cluster && !strings.HasSuffix(q.name, v.Zone()) {
+			m = v.ofCluster(ctx, q, &d, false)
+		}
+	}
+	return q.reply(m)
+}
+
+// ofPublicDomain answers the first name of a search path, if the second one would find a workload example in the
+// namespace com. Nil: it would not, or the world lacks that name.
+func (v *lastView) ofPublicDomain(ctx context.Context, q query) *wire.Msg {
+	relative, _ := precedence.InZone(q.name, v.Zone())
+	public, _, branch := precedence.SplitRelative(relative)
+	dot := strings.LastIndexByte(public, '.')
+	if branch != "svc" || dot < 0 || !precedence.IsPublic(public[dot+1:]) || len(v.Holders(public)) > 0 {
+		return nil
+	}
+	if d := precedence.Decide(q.client, public+".svc."+v.Zone(), v); d.Namespace == "" {
+		return nil
+	}
+	asked := q.Question[0]
+	q.Msg = new(wire.Msg).SetQuestion(public+".", asked.Qtype)
+	q.name = public
+	m := v.resolve(ctx, q)
+	if m.Rcode == wire.RcodeNameError {
+		return nil
+	}
+	m.Answer = (&plugin.Query{Name: asked.Name}).Alias(public+".", m.Answer, ttl)
+	return m
+}
+
+func (v *lastView) resolve(ctx context.Context, q query) *wire.Msg {
 	asked := precedence.Query{From: q.from, Name: q.name, Type: q.Question[0].Qtype}
-	d := v.Decide(ctx, asked)
+	d := v.decide(q.client, asked)
 	d.EndAddresses(q.client)
 	_, inZone := precedence.InZone(q.name, v.Zone())
 
@@ -75,7 +112,7 @@ func (v *lastView) answer(ctx context.Context, q query) *wire.Msg {
 	default:
 		m = v.ofWorld(ctx, q)
 	}
-	return q.reply(m)
+	return m
 }
 
 // ofCluster resolves a name of the cluster. The last view still holds for this host's workloads, and for VIPs, which
@@ -89,7 +126,7 @@ func (v *lastView) ofCluster(ctx context.Context, q query, d *precedence.Decisio
 	switch {
 	case len(vips) > 0 && q.isForAddresses():
 		return q.with(vips)
-	case len(local) > 0 && !d.Service:
+	case len(local) > 0 && !d.Service && (len(local) == len(d.Addrs("")) || !q.isForAddresses()):
 		return q.with(local)
 	}
 	full := d.FullName(v.Zone())
@@ -99,16 +136,25 @@ func (v *lastView) ofCluster(ctx context.Context, q query, d *precedence.Decisio
 	case !d.Service && d.Namespace != "": // a service of that name is somebody else's
 		full = d.Name + "." + d.Namespace + ".pod." + v.Zone() + "."
 	}
-	if m := v.askFor(ctx, q, full); m != nil && (m.Rcode == wire.RcodeSuccess || len(local) == 0) {
+	switch m := v.askFor(ctx, q, full); {
+	case len(local) > 0 && q.isForAddresses(): // the peer may have given up this node
+		return q.with(union(local, m))
+	case m != nil:
 		return m
-	}
-	switch {
-	case len(local) > 0 && q.isForAddresses():
-		return q.with(local)
 	case d.Namespace != "" && !d.Service && len(d.Serving) == 0: // it was stopped already
 		return plugin.Refusal(wire.RcodeNameError)
 	}
 	return plugin.Refusal(q.failure)
+}
+
+// union adds the addresses of a response, which may be nil.
+func union(addrs []netip.Addr, m *wire.Msg) []netip.Addr {
+	for _, rr := range cmp.Or(m, new(wire.Msg)).Answer {
+		if a := plugin.AddressOf(rr); a.IsValid() && !slices.Contains(addrs, a) {
+			addrs = append(addrs, a)
+		}
+	}
+	return addrs
 }
 
 // askFor resolves the query by a name of the zone, which no peer forwards. Nil: no peer responds.
@@ -170,7 +216,8 @@ func isBlocked(m *wire.Msg) bool {
 // candidates returns the names of the zone that an unknown name may stand for.
 func (v *lastView) candidates(q query) (names []string) {
 	last := q.name[strings.LastIndexByte(q.name, '.')+1:]
-	if !q.isForAddresses() || q.name == "" || last != q.name && precedence.IsPublic(last) {
+	isPublic := q.client.Kind == precedence.Machine || precedence.IsPublic(last)
+	if !q.isForAddresses() || q.name == "" || last != q.name && isPublic {
 		return nil
 	}
 	for _, namespace := range q.client.Namespaces {

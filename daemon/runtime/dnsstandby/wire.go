@@ -68,6 +68,7 @@ type Settings struct {
 	OfDocker   []netip.Addr // that its containers have after the resolver's address
 	Namespaces []string     // of the networks
 	Clients    map[netip.Addr]Client
+	Partial    bool // see ClientsOf
 	Sandboxes  map[string]Sandbox
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/reconcile"
@@ -122,8 +123,8 @@ func TestDescription(t *testing.T) {
 	want.Name, want.Aliases, want.IfName = "shop-web-1", []string{"front", "web", "www-shop-test"}, "eth0"
 	want.Labels = map[string]string{"nodenet.io/service": "web", "nodenet.io/service-port": "80"}
 	want.Container = &state.Container{Names: []string{"shop_web_1", "front", "c1", "web", "www.shop.test"},
-		Unproven: true, Netns: "/proc/1/ns/net"}
-	if diff := cmp.Diff(fmt.Sprintf("%+v", want.Container), fmt.Sprintf("%+v", e.Container)); diff != "" ||
+		Unproven: true, Netns: "/proc/1/ns/net", Resolver: &state.ContainerResolver{Networks: []string{"bridge"}}}
+	if diff := cmp.Diff(want.Container, e.Container, cmpopts.EquateEmpty()); diff != "" ||
 		e.Name != want.Name || e.IfName != want.IfName || !slices.Equal(e.Aliases, want.Aliases) || !cmp.Equal(e.Labels, want.Labels) {
 		t.Errorf("%+v\n%s", e, diff)
 	}

@@ -55,8 +55,8 @@ func (c *container) searchDomains(clusterZone string) (domains []string) {
 func description(c *container) api.Description {
 	d := api.Description{Name: word.AsLabel(c.Name), Labels: map[string]string{},
 		Names: c.ownNames(), Exposes: len(c.Config.ExposedPorts) > 0,
-		NetworkAliases: map[string][]string{},
-		Netns:          fmt.Sprintf("/proc/%d/ns/net", c.State.Pid), Stopping: c.State.Status == "stopping"}
+		NetworkAliases: map[string][]string{}, Links: map[string]string{},
+		Netns: fmt.Sprintf("/proc/%d/ns/net", c.State.Pid), Stopping: c.State.Status == "stopping"}
 	isID := func(name string) bool { return name == short(c.ID) }
 	if host := c.Config.Hostname; word.IsLabel(host) && !isID(host) && !isOneOff(c.Config.Labels) {
 		d.Aliases = []string{host}
@@ -64,10 +64,11 @@ func description(c *container) api.Description {
 	for name, n := range c.NetworkSettings.Networks {
 		d.NetworkAliases[name] = slices.DeleteFunc(slices.Sorted(slices.Values(c.aliasesOn(name))), isID)
 		for _, link := range n.Links { // NAME[:ALIAS]
-			d.Links = append(d.Links, strings.ToLower(path.Base(link[strings.IndexByte(link, ':')+1:])))
+			target, _, _ := strings.Cut(strings.ToLower(link), ":")
+			alias := strings.ToLower(link[strings.IndexByte(link, ':')+1:])
+			d.Links[path.Base(alias)] = path.Base(target)
 		}
 	}
-	slices.Sort(d.Links)
 	for k, v := range c.Config.Labels {
 		if !isNoise(k) || k == state.LabelComposeOneOff && isOneOff(c.Config.Labels) {
 			d.Labels[usertext.Trim(k)] = usertext.Trim(v)

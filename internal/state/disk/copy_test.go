@@ -85,7 +85,7 @@ func wantCopied(t testing.TB, db *DB, path string) {
 func TestWhenChangesReachTheCopy(t *testing.T) {
 	mayWait := []state.Kind{state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon,
 		state.KindSlice, state.KindObjectProblems, state.KindWatcher}
-	ofWorkloads := []state.Kind{state.KindEndpoint, state.KindReleased, state.KindFixedAddr}
+	ofWorkloads := []state.Kind{state.KindEndpoint, state.KindReleased, state.KindFixedAddr, state.KindNameClaim}
 	bubble.Test(t, func(t *testing.T) {
 		db, path := withCopy(t, t.TempDir())
 		for _, kind := range append(state.Kinds(), "of-a-later-release") {

@@ -107,8 +107,6 @@ func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
 	switch {
 	case d.IsRuntimes() && !q.isForAddresses():
 		return upstream.await(ctx)
-	case d.IsLink():
-		return q.ofDocker(docker.within(knownTime), &d)
 	case d.IsRuntimes() && !r.containers.IsCurrent():
 		return r.askOnNetwork(ctx, q, &d)
 	case d.Fails():
