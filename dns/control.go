@@ -40,8 +40,8 @@ func (s *Server) Run(ctx context.Context) error {
 	_ = s.loop.Run(ctx) // has no errors to return
 	s.drain()
 	s.running.Store(false)
+	s.closeAll() // queries in flight still need their upstreams
 	cancel()
-	s.closeAll()
 	s.lists.Wait()
 	s.pool.stop()
 	for _, b := range s.live.Load().blocks {

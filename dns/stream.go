@@ -25,7 +25,7 @@ const (
 	tcpIdleTimeout  = 10 * time.Second // between questions
 	tcpHurry        = 2 * time.Second  // the same, when most connections are taken
 	tcpWriteTimeout = 10 * time.Second
-	tcpLinger       = 100 * time.Millisecond // at the end, for the query of a client that has just connected
+	tcpLinger       = closeTimeout / 2 // at the end, for the query of a client that has just connected
 )
 
 // streamServer serves one socket over TCP or TLS. Questions of a connection

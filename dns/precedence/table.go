@@ -1,5 +1,5 @@
 // Package precedence decides what a name means to a client. The DNS server, the containers' proxy, the standby and
-// `dns trace` all ask it. docs/reference/names.md describes the table for users.
+// `dns trace` all ask it. docs/reference/container-dns.md describes the table for users.
 //
 // Names here are lower-case and have no final dot.
 package precedence

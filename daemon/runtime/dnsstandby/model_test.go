@@ -122,7 +122,7 @@ func (m model) in(client container, namespace, name string) (_ meaning, found bo
 	return meaning{owner: all.replicasOf(all[own], name).serving()}, true
 }
 
-// resolve follows docs/reference/names.md. Not found: the name is the world's.
+// resolve follows docs/reference/container-dns.md. Not found: the name is the world's.
 func (m model) resolve(client container, name string) (_ meaning, found bool) {
 	short, namespace, qualified := strings.Cut(name, ".")
 	if qualified && namespace == "com" {

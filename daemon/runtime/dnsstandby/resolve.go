@@ -76,7 +76,7 @@ func (v *lastView) ofPublicDomain(ctx context.Context, q query) *wire.Msg {
 	if branch != "svc" || dot < 0 || !precedence.IsPublic(public[dot+1:]) || len(v.Holders(public)) > 0 {
 		return nil
 	}
-	if d := precedence.Decide(q.client, public+".svc."+v.Zone(), v); d.Namespace == "" {
+	if d := precedence.Decide(new(precedence.Client), public+".svc."+v.Zone(), v); d.Namespace == "" {
 		return nil
 	}
 	asked := q.Question[0]

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	wire "github.com/miekg/dns"
@@ -113,8 +114,13 @@ func (s *Server) serveConnection(c *net.TCPConn) {
 	defer c.Close()
 	idle := time.AfterFunc(idleTime, func() { c.Close() })
 	defer idle.Stop()
+	var asked atomic.Bool
 	defer context.AfterFunc(s.reading, func() {
-		_ = c.SetReadDeadline(time.Now().Add(linger)) // a client that has just connected still sends its query
+		wait := drainTime / 2 // a client that has just connected still sends its query
+		if asked.Load() {
+			wait = linger
+		}
+		_ = c.SetReadDeadline(time.Now().Add(wait))
 		_ = c.SetWriteDeadline(time.Now().Add(drainTime + linger))
 	})()
 	stream := wire.Conn{Conn: c}
@@ -124,6 +130,7 @@ func (s *Server) serveConnection(c *net.TCPConn) {
 		if err != nil || q.Unpack(packet) != nil {
 			return
 		}
+		asked.Store(true)
 		idle.Stop()
 		response := s.respond(q, c.RemoteAddr().(*net.TCPAddr).AddrPort(), true)
 		if response == nil {
