@@ -109,3 +109,17 @@ func TestClusterNamesStayInTheCluster(t *testing.T) {
 		mu.Unlock()
 	}
 }
+
+func TestHeldNames(t *testing.T) {
+	moved := &state.EndpointView{Owner: "n1", Serving: true, Endpoint: &state.Endpoint{ID: "db/eth0", Kind: state.EndpointDocker,
+		Namespace: "shop", Name: "db", Addrs: []netip.Addr{addr(inShop)}, Created: 100}}
+	for since, want := range map[int64]int{50_000: 1, 200_000: 0} {
+		stopped := &state.NameClaim{Container: "db",
+			Networks: []state.ClaimedNames{{Network: "shop", Namespace: "shop", Names: []string{"db"}, Since: since}}}
+		v := state.NewView(state.View{Rev: 1, Self: "n1"}, []*state.EndpointView{moved}, nil).
+			WithNameClaims([]*state.NameClaimView{{NameClaim: stopped, Owner: "n2"}})
+		if got := offline(t, ". {\n cluster cluster.local\n}\n", v).HeldNames().Problems; len(got) != want {
+			t.Errorf("with a stopped container since %d: %v, want %d", since, got, want)
+		}
+	}
+}

@@ -123,6 +123,9 @@ func (s *standbySettings) of(v *state.View) dnsstandby.Settings {
 	containers := n.docker.Joined()
 	for _, id := range n.docker.Sandboxes() {
 		sandbox := dnsstandby.Sandbox{Address: containers.Address(id), Policed: containers.Policed(id)}
+		if _, isClient := settings.Clients[sandbox.Address]; !isClient {
+			sandbox.Address = netip.Addr{} // a guest gets only what Docker has
+		}
 		if facts, _ := containers.Facts(id); facts != nil {
 			sandbox.Facts = new(*facts)
 			sandbox.Facts.Names = nil

@@ -117,6 +117,7 @@ func (n *Node) list() []part {
 		{name: "pauses", run: n.dnsSettings.RunPauses},
 		{name: "ui", run: n.webUI.Run, status: ofView(n.webUI.Status)},
 		{name: "names", status: ofView(names.Status)},
+		{name: "held names", status: ifAny(n.dns.HeldNames)},
 		{name: "versions", run: n.versions.Run, status: ofView(n.versions.Status)},
 		{name: "processes", status: ifAny(versions.NewProcesses().Status)},
 		{name: "state", status: ifAny(n.storeStatus)},

@@ -2,6 +2,7 @@ package precedence
 
 import (
 	"hash/maphash"
+	"iter"
 	"maps"
 	"slices"
 )
@@ -86,3 +87,16 @@ func (ix *Index) Holders(name string) []*Holder { return ix.entry(name).holders 
 
 // Varies is a quick test. If it is false, the name has at most one owner, which runs and is healthy.
 func (ix *Index) Varies(name string) bool { return ix.entry(name).varies }
+
+// Varying returns the names with several holders for which Varies is true, in no order.
+func (ix *Index) Varying() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, shard := range &ix.shards {
+			for name, e := range shard {
+				if e.varies && len(e.holders) > 1 && !yield(name) {
+					return
+				}
+			}
+		}
+	}
+}

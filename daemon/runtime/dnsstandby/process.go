@@ -162,7 +162,7 @@ func (p *Process) greet(c *conn) {
 }
 
 func (p *Process) isUseless(ctx context.Context) bool {
-	return p.daemon == nil && len(p.view.Clients) == 0 || p.Program.LacksEntry(ctx)
+	return p.daemon == nil && len(p.view.Clients)+len(p.view.Sandboxes) == 0 || p.Program.LacksEntry(ctx)
 }
 
 // takeover is the time without a daemon.
