@@ -178,7 +178,7 @@ func (b *block) attach(s *Server) {
 
 // route returns the route of a query's client.
 func (b *block) route(q *plugin.Query) plugin.Route {
-	if q.Resolver != nil && (q.Resolver.Exclusive || b.router != nil) {
+	if q.Resolver != nil && (q.Resolver.Exclusive || b.router != nil && !q.Resolver.IsNode) {
 		return plugin.RouteClient
 	}
 	if b.router == nil {

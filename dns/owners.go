@@ -169,7 +169,7 @@ func (s *Server) Decide(ctx context.Context, q precedence.Query) precedence.Deci
 		}
 		client.Project = cmp.Or(client.Project, q.Project)
 		d := precedence.Decide(client, q.Name, c)
-		if client.Node != string(c.view.Self) {
+		if client.Node != string(c.view.Self) && !q.Traced {
 			d.EndAddresses(client)
 		}
 		if !d.Undecided && !c.mayBeStarting(&d) {

@@ -23,7 +23,6 @@ import (
 
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/diag/inventory"
-	"nodenet/daemon/runtime/dnsstandby"
 	"nodenet/dhcp"
 	"nodenet/dns"
 	"nodenet/gossip"
@@ -267,7 +266,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 		ListenPacket: func(context.Context, string, string) (net.PacketConn, error) { return nil, errNoSockets },
 	})
 	must(err)
-	n.dnsStandby = dnsstandby.Open(dnsstandby.Options{Socket: filepath.Join(t.TempDir(), "none")})
+	n.openDNSStandby()
 	n.standby = standby.New(standby.Options{})
 	n.announce, err = announce.New(announce.Options{Part: n.parts.of("announce")})
 	must(err)

@@ -24,6 +24,6 @@ func (n *Node) containerDNS() *dnsproxy.Node {
 	return &dnsproxy.Node{
 		Cluster: n.dns, Keeper: n.keeperOf(dnsstandby.ProxySockets, "docker"), Noted: n.dnsStandby.Wake,
 		SetUp:     func() bool { return setup.DockerUses("/", resolver) },
-		HandsOver: n.leaveDNS,
+		HandsOver: n.leaveDNS, Former: n.dnsStandby.FormerFacts(),
 	}
 }

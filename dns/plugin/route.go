@@ -28,6 +28,8 @@ type ClientResolver struct {
 	Exchange func(context.Context, *wire.Msg) *wire.Msg
 	// Exclusive says that it replaces all upstreams, and not only those of the host's resolv.conf.
 	Exclusive bool
+	// IsNode says that it forwards to this server, so the server's own upstreams apply.
+	IsNode bool
 	// Guards reports whether the client keeps its queries from leaving directly, by a VPN or a kill switch. Then it
 	// replaces all upstreams too. It costs a few system calls, and may be nil.
 	Guards func() bool

@@ -22,6 +22,8 @@ type Query struct {
 	Type uint16
 	// Completed is set if the server has made the name, and no search list of the client.
 	Completed bool
+	// Traced is set for `dns trace`, which asks for a client on any node.
+	Traced bool
 	// Project is that of the workload for which another node's standby asks.
 	Project string
 }

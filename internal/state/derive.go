@@ -130,7 +130,6 @@ func (v *View) clone() *View {
 	c.explicit = v.explicit.clone()
 	c.protected = v.protected.clone()
 	c.external = v.external.clone()
-	c.nameClaims = v.nameClaims.clone()
 	c.refused, c.invalid, c.sited = v.refused.clone(), v.invalid.clone(), v.sited.clone()
 	return &c
 }

@@ -106,6 +106,9 @@ func (d *derivation) nameClaimsStep() {
 			d.dirty.nameClaims = append(d.dirty.nameClaims, r.ID)
 		}
 	}
+	if len(d.dirty.nameClaims) > 0 { // most views share the tree itself
+		d.nameClaims = d.nameClaims.clone()
+	}
 	for _, id := range d.dirty.nameClaims {
 		was := d.nameClaim(id)
 		r := d.sn.tables.get(id)

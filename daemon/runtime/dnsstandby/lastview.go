@@ -117,6 +117,9 @@ func (v *lastView) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 	return v.Sandboxes[sandbox].Facts, nil
 }
 
+// HasReplicas implements dnsproxy.Containers. Only the daemon adds proxies.
+func (v *lastView) HasReplicas() bool { return false }
+
 // IsCurrent implements dnsproxy.Containers. Containers come and go on Docker's own networks without the daemon.
 func (v *lastView) IsCurrent() bool { return false }
 

@@ -1,6 +1,7 @@
 package dnsstandby
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/daemon/runtime/docker/dnsproxy"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
@@ -52,6 +54,7 @@ type Link struct {
 	conn     *conn // nil: no standby is connected
 	outdated bool
 	ended    bool
+	former   *Settings // that the standby had when it was connected; may be nil
 	// The standby has these.
 	view     *state.View
 	settings Settings
@@ -68,6 +71,16 @@ func Open(o Options) *Link {
 		l.covers.Store(len(o.Resolvers) > 0)
 	}
 	return l
+}
+
+// FormerFacts returns those of the sandboxes that the previous daemon has left with the standby. It is for the time
+// before Run.
+func (l *Link) FormerFacts() map[string]*dnsproxy.Facts {
+	facts := map[string]*dnsproxy.Facts{}
+	for id, sandbox := range cmp.Or(l.former, new(Settings)).Sandboxes {
+		facts[id] = sandbox.Facts
+	}
+	return facts
 }
 
 // Store keeps sockets for the standby and the next daemon.
@@ -114,6 +127,7 @@ func (l *Link) connect() (descriptors, error) {
 		if m.Ready {
 			l.conn = c
 			l.outdated = m.Outdated
+			l.former = m.Settings
 			l.view = nil
 			l.settings = Settings{}
 			return returned, nil
@@ -161,7 +175,9 @@ func (l *Link) Run(ctx context.Context) error {
 		case <-l.wake:
 		case <-ctx.Done():
 		}
-		backoff.Sleep(ctx, spacing)
+		if connected {
+			backoff.Sleep(ctx, spacing)
+		}
 	}
 }
 

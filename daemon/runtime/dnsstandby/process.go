@@ -158,7 +158,7 @@ func (p *Process) greet(c *conn) {
 			return
 		}
 	}
-	_ = c.send(message{Ready: true, Outdated: p.Program.Replaced()})
+	_ = c.send(message{Ready: true, Outdated: p.Program.Replaced(), Settings: &p.view.Settings})
 }
 
 func (p *Process) isUseless(ctx context.Context) bool {

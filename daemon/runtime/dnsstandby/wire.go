@@ -47,7 +47,7 @@ const (
 type message struct {
 	// Descriptor names one that comes with the message. The standby returns all that it has to a new daemon.
 	Descriptor string
-	// Ready ends that list. With Outdated, the standby's program has been replaced.
+	// Ready ends that list, and comes with the last Settings. With Outdated, the standby's program has been replaced.
 	Ready, Outdated bool
 
 	Drop     string

@@ -51,13 +51,10 @@ func (cs *containers) readNames(ctx context.Context) error {
 	}
 	cs.listed()
 	cs.readEach(ctx, cs.directory.outdated(all)) // one that hangs stays outdated
-	unread := cs.directory.outdated(all)
+	unread := cs.directory.unknown(all)
 	cs.claiming.Lock()
 	cs.directory.prune(known, all)
-	cs.unread = map[string]bool{}
-	for _, c := range all {
-		cs.unread[c.name()] = slices.Contains(unread, c.ID)
-	}
+	cs.unread = unread
 	cs.claiming.Unlock()
 	return cs.syncClaims(ctx)
 }
@@ -113,14 +110,27 @@ func (cs *containers) syncClaims(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if wrote {
+	if wrote || !cs.claimed {
 		d.setRev(cs.Store.Snapshot().Rev())
+		cs.claimsChanged()
 	}
 	cs.claimed = true
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.dirty = !reflect.DeepEqual(entries, d.entries)
 	return nil
+}
+
+// hasReplicas implements that method of dnsproxy.Containers.
+func (cs *containers) hasReplicas() bool {
+	const own = 2 // its name and its ID
+	for c := range state.Of[state.NameClaim](cs.Store.Snapshot(), cs.Self) {
+		shares := func(n state.ClaimedNames) bool { return n.Namespace != "" && (c.Project != "" || len(n.Names) > own) }
+		if c.Runtime == cs.kind && slices.ContainsFunc(c.Networks, shares) {
+			return true
+		}
+	}
+	return false
 }
 
 // storedClaims returns the runtime's by container.

@@ -36,13 +36,13 @@ const (
 
 // runtime is what differs between Docker and Podman.
 type runtime struct {
-	name, kind string
-	fix        string // for an API that is not there
-	attachment func(*container) string
-	describe   func(ctx context.Context, id string, d api.Description) error
-	readAll    func(context.Context) error // calls read for every container that may be attached
-	crashes    *crash.Crashes
-	listed     func() // is called after each list of all containers; may be nil
+	name, kind            string
+	fix                   string // for an API that is not there
+	attachment            func(*container) string
+	describe              func(ctx context.Context, id string, d api.Description) error
+	readAll               func(context.Context) error // calls read for every container that may be attached
+	crashes               *crash.Crashes
+	listed, claimsChanged func() // are called after each list of all containers, and each change of the claims
 }
 
 // containers gives the attachments of one runtime their names, labels and state. Events only say which
@@ -87,9 +87,6 @@ type tracked struct {
 }
 
 func newContainers(env controller.Env, c *client, r runtime) *containers {
-	if r.listed == nil {
-		r.listed = func() {}
-	}
 	cs := &containers{Env: env, runtime: r, client: c, wake: make(chan struct{}, 1), known: map[string]*tracked{}}
 	cs.relist = make(chan struct{}, 1)
 	cs.clusterZone = sync.OnceValue(func() string { return dns.ClusterZone(env.Config.Servers) })

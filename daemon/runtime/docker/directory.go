@@ -22,9 +22,10 @@ type directory struct {
 	entries  map[string]entry         // by container
 	networks map[string]dockerNetwork // by name; only Docker's
 	servers  []netip.Addr             // of containers without --dns
+	viaNode  bool                     // the first of those is the node's resolver
 	complete bool                     // all containers have been read once
 	lost     bool                     // the runtime has ended since they were last read
-	rev      uint64                   // of the cluster state, after the last change of the claims
+	rev      uint64                   // of the cluster state, after the last change of the claims; 0: none was compared yet
 	dirty    bool                     // entries have changed since then
 
 	// These are derived on demand.
@@ -124,11 +125,12 @@ func (d *directory) setNetworks(byName map[string]dockerNetwork) {
 	}
 }
 
-func (d *directory) setServers(servers []netip.Addr) {
+func (d *directory) setServers(servers []netip.Addr, resolver netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !slices.Equal(d.servers, servers) {
 		d.servers = servers
+		d.viaNode = len(servers) > 0 && servers[0] == resolver
 		d.invalidate()
 	}
 }
@@ -175,7 +177,7 @@ func (d *directory) outdated(all []summary) (ids []string) {
 		if c.State == "dead" || !known && !slices.ContainsFunc(networks, hasNames) { // Docker often cannot inspect dead ones
 			continue
 		}
-		fits := known && e.name == c.name() && len(e.on) == len(networks)
+		fits := d.complete && known && e.name == c.name() && len(e.on) == len(networks)
 		for network, n := range c.NetworkSettings.Networks {
 			m, has := e.on[network]
 			fits = fits && has && (c.isStopped() && m.addrs == nil || isFirst(m.addrs, n.IPAddress))
@@ -185,6 +187,19 @@ func (d *directory) outdated(all []summary) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// unknown returns the names of those containers of the runtime's list that have no entry.
+func (d *directory) unknown(all []summary) map[string]bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	names := map[string]bool{}
+	for _, c := range all {
+		if _, known := d.entries[c.ID]; !known && slices.ContainsFunc(slices.Collect(maps.Keys(c.NetworkSettings.Networks)), hasNames) {
+			names[c.name()] = true
+		}
+	}
+	return names
 }
 
 func isFirst(addrs []netip.Addr, text string) bool {
@@ -205,7 +220,7 @@ func (d *directory) prune(ids []string, all []summary) {
 			delete(d.entries, id)
 		}
 	}
-	if len(d.entries) != before || !d.complete {
+	if len(d.entries) != before {
 		d.invalidate()
 	}
 	d.complete = true
@@ -236,7 +251,7 @@ func (d *directory) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 		d.facts = map[string]*dnsproxy.Facts{}
 		d.zones = map[string]map[string]bool{}
 	}
-	if d.facts[sandbox] == nil && d.complete && d.networks != nil {
+	if d.facts[sandbox] == nil && d.rev > 0 && d.networks != nil {
 		for _, e := range d.entries {
 			if e.sandbox == sandbox {
 				d.facts[sandbox] = d.derive(e)
@@ -248,6 +263,7 @@ func (d *directory) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 
 func (d *directory) derive(e entry) *dnsproxy.Facts {
 	f := &dnsproxy.Facts{Servers: d.servers, OwnServers: len(e.ownServers) > 0, Names: []map[string]bool{}, Rev: d.rev}
+	f.ViaNode = d.viaNode && !f.OwnServers
 	if f.OwnServers {
 		f.Servers = e.ownServers
 	}

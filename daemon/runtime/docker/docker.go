@@ -143,8 +143,8 @@ func New(o Options) *Docker {
 	d.containers = newContainers(o.Env, d.client, runtime{
 		name: "Docker", kind: state.EndpointDocker, describe: d.describe, readAll: d.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
-		listed:     d.readServers,
-		fix:        "let dockerd listen on " + d.client.socket,
+		listed:     d.readServers, claimsChanged: d.serveReplicas,
+		fix: "let dockerd listen on " + d.client.socket,
 	})
 	if o.DNS != nil {
 		d.openProxies()

@@ -53,6 +53,15 @@ func (d *Docker) Joined() dnsproxy.Containers { return joined{&d.containers.dire
 // Sandboxes returns those of the containers that have a DNS proxy.
 func (d *Docker) Sandboxes() []string { return d.proxies.Sandboxes() }
 
+// Facts implements dnsproxy.Containers.
+func (j joined) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
+	facts, changed := j.directory.Facts(sandbox)
+	return cmp.Or(facts, j.docker.DNS.Former[sandbox]), changed
+}
+
+// HasReplicas implements dnsproxy.Containers.
+func (j joined) HasReplicas() bool { return j.docker.containers.hasReplicas() }
+
 // IsCurrent implements dnsproxy.Containers.
 func (j joined) IsCurrent() bool { return j.docker.containers.unseen.Load() == 0 && j.isCurrent() }
 
@@ -111,6 +120,22 @@ func (d *Docker) serveNames(sandbox, netns string) {
 	}
 }
 
+// serveReplicas starts the proxies that a Docker which is set up has not needed so far.
+func (d *Docker) serveReplicas() {
+	if d.proxies == nil || !d.containers.hasReplicas() {
+		return
+	}
+	d.mu.Lock()
+	dir := d.sandboxes
+	d.mu.Unlock()
+	served := d.proxies.Sandboxes()
+	for _, e := range d.containers.attached() {
+		if sandbox := spec.AttachmentID(e.ID); e.Mode == spec.ModeBridge && !slices.Contains(served, sandbox) {
+			d.serveNames(sandbox, path.Join(dir, sandbox))
+		}
+	}
+}
+
 // noteLeft ends the proxy of a container, unless it has another network.
 func (d *Docker) noteLeft(sandbox string) {
 	if d.proxies != nil {
@@ -130,7 +155,7 @@ func (d *Docker) readServers() {
 	if len(servers) == 0 {
 		servers = forward.HostNameservers()
 	}
-	d.containers.directory.setServers(servers)
+	d.containers.directory.setServers(servers, d.Config.ServiceRange.DNS)
 }
 
 // NameScope says which containers resolve the cluster's names; empty: Docker does not run.

@@ -51,6 +51,7 @@ func NewPodman(o PodmanOptions) *Podman {
 	p.hasUnit = sync.OnceValue(func() bool { return p.socket.exists(context.Background()) })
 	p.containers = newContainers(o.Env, p.client, runtime{
 		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll, crashes: o.Crashes,
+		listed: func() {}, claimsChanged: func() {},
 		attachment: func(c *container) string { return c.ID },
 		fix:        "unmask and start `podman.socket`, or run `podman system service -t 0`",
 	})

@@ -19,14 +19,17 @@ func (p *Search) decide(ctx context.Context, q *plugin.Query, name string) prece
 		return precedence.Decision{}
 	}
 	d := p.env.Decide(ctx, p.Zone, precedence.Query{From: q.Client.Addr(), Name: name[:len(name)-1], Type: q.Type,
-		Completed: q.Depth > 0 || name != q.Name && inZone, Project: precedence.ProjectIn(q.Msg)})
+		Completed: q.Depth > 0 || name != q.Name && inZone, Traced: q.Trace != nil, Project: precedence.ProjectIn(q.Msg)})
 	isOperators := func() bool { return plugin.Holds(slices.Collect(plugin.Select[plugin.Holder](p.env.Plugins)), name) }
 	if d.Row == precedence.Cluster && !inZone && isOperators() { // a static record, a hosts file or a zone file
 		return precedence.Decision{}
 	}
 	if q.Trace != nil && d.Row != precedence.World && (!inZone || d.Exact) {
-		q.Record(plugin.Step{Plugin: "search", Decision: "name of " + d.Row.String(), Name: name, Type: q.Type,
-			Origin: describe(&d)})
+		decision := "name of " + d.Row.String()
+		if d.EndsSearch {
+			decision = "search ended"
+		}
+		q.Record(plugin.Step{Plugin: "search", Decision: decision, Name: name, Type: q.Type, Origin: describe(&d)})
 	}
 	return d
 }
@@ -34,7 +37,11 @@ func (p *Search) decide(ctx context.Context, q *plugin.Query, name string) prece
 // describe names the owner for a trace.
 func describe(d *precedence.Decision) string {
 	var titles []string
-	for _, h := range d.Owner {
+	shown := d.Serving
+	if len(shown) == 0 {
+		shown = d.Owner
+	}
+	for _, h := range shown {
 		if h.Title != "" && !slices.Contains(titles, h.Title) {
 			titles = append(titles, h.Title)
 		}

@@ -76,6 +76,19 @@ func TestSystemSetupAndBack(t *testing.T) {
 	app.resolves(office, service)
 	host.Run(app.inside(untouched))
 
+	// Docker alone would give each client the databases of both projects.
+	var clients []container
+	for i, project := range []string{"blog", "wiki"} {
+		flags := "--network pods -l com.docker.compose.project=" + project
+		w.start(host, project+"-sql", fmt.Sprintf("%s --network-alias sql --ip 10.244.0.10%d", flags, i))
+		clients = append(clients, w.start(host, project+"-app", flags))
+	}
+	host.Run("docker stop blog-sql")
+	clients[0].willResolve("sql=NXDOMAIN", office)
+	clients[1].resolves("sql=10.244.0.101", office, service)
+	app.resolves("sql=NXDOMAIN")
+	host.Run("docker rm -f blog-sql blog-app wiki-sql wiki-app")
+
 	host.Run("nodectl runtime setup --undo --restart; cmp daemon.json /etc/docker/daemon.json")
 	w.find(host, "other").resolves(office, "db.default.svc.cluster.local=NXDOMAIN")
 	w.find(host, "app").resolves(office, service)

@@ -41,12 +41,14 @@ type Cluster interface {
 // Node is what the proxies need of the daemon.
 type Node struct {
 	Cluster Cluster
-	// SetUp reports whether Docker forwards to the node's resolver by itself. Further containers then get no proxy.
+	// SetUp reports whether Docker forwards to the node's resolver by itself.
 	SetUp func() bool
 	// HandsOver reports whether another process reads the sockets after this one, which is ending.
 	HandsOver func() bool
 	// Keeper holds the sockets for that process; may be nil.
 	Keeper *fdstore.Sockets
+	// Former are the Facts of the previous daemon, by sandbox. They count until Docker's API has been read.
+	Former map[string]*Facts
 	// Noted is called when Facts may have changed, and must not block.
 	Noted func()
 }
@@ -59,6 +61,9 @@ type Containers interface {
 	Policed(sandbox string) []netip.Addr
 	// Facts returns nil while they are unknown. The channel is closed when they may have changed.
 	Facts(sandbox string) (*Facts, <-chan struct{})
+	// HasReplicas reports whether Docker's resolver may give other addresses than the table of precedence, because
+	// a container has a project or an alias. Otherwise a Docker that is set up needs no proxy.
+	HasReplicas() bool
 	// IsCurrent reports whether the cluster's records have all that Docker has reported.
 	IsCurrent() bool
 }
@@ -67,6 +72,7 @@ type Containers interface {
 type Facts struct {
 	Servers    []netip.Addr // that it forwards to
 	OwnServers bool         // they are those of --dns
+	ViaNode    bool         // the first is the node's resolver, after `runtime setup`
 	Addrs      []netip.Addr // of the container, on all its networks
 	Incomplete bool         // Docker also has names of other hosts, as on a network of Swarm
 	// Names are those that Docker resolves by itself, such as reverse names. They have no final dot. Nil: unknown.
@@ -124,7 +130,7 @@ func (ps *Proxies) Run(ctx context.Context) error {
 // Serve gives a sandbox its proxy, until the container has no address. If the namespace at path exists, the proxy
 // gets the next query. Otherwise it starts when that appears.
 func (ps *Proxies) Serve(sandbox, path string) {
-	if ps.find(sandbox) == nil && ps.SetUp() && !isRedirected(path) {
+	if ps.find(sandbox) == nil && ps.SetUp() && !ps.containers.HasReplicas() && !isRedirected(path) {
 		return
 	}
 	for {

@@ -6,10 +6,13 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/dns/precedence"
 )
 
 const (
@@ -82,11 +85,14 @@ func (r *resolver) sourceTo(facts *Facts) netip.Addr {
 //
 // Before version 28, Docker forwards them from the container, where they would meet its egress policy. They leave from
 // the host then, as in later versions. Servers of --dns are the container's own choice, and stay under the policy.
-func (r *resolver) newUpstream(ctx context.Context, q request, facts *Facts) *exchange {
+func (r *resolver) newUpstream(ctx context.Context, q request, client *precedence.Client, facts *Facts) *exchange {
 	e := r.newExchange(ctx, q, func(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
 		return r.limited(0, func() *wire.Msg {
-			policed := r.containers.Policed(r.sandbox)
-			if len(policed) > 0 && slices.Contains(policed, r.sourceTo(facts)) && !facts.OwnServers {
+			fromHost := r.containers.Policed(r.sandbox)
+			if facts != nil && isShadowed(q, client) {
+				fromHost = facts.Addrs
+			}
+			if len(fromHost) > 0 && slices.Contains(fromHost, r.sourceTo(facts)) && !facts.OwnServers {
 				return AskServers(ctx, facts.Servers, q, tcp)
 			}
 			return r.send(ctx, q, tcp)
@@ -94,6 +100,14 @@ func (r *resolver) newUpstream(ctx context.Context, q request, facts *Facts) *ex
 	})
 	e.cached = true
 	return e
+}
+
+// isShadowed reports whether a query is for a name such as example.com, and the container is on a network com. Docker
+// would take it for a container example there.
+func isShadowed(q *wire.Msg, client *precedence.Client) bool {
+	return len(q.Question) == 1 && slices.ContainsFunc(client.Attached, func(network string) bool {
+		return precedence.IsPublic(network) && strings.HasSuffix(strings.ToLower(q.Question[0].Name), "."+network+".")
+	})
 }
 
 // AskServers sends a query from the host to each server in turn, as Docker's resolver does. Nil: none has responded.

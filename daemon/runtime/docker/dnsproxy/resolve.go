@@ -88,7 +88,8 @@ func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
 		return docker.await(ctx)
 	}
 	facts := r.awaitFacts(ctx, from)
-	upstream := r.newUpstream(ctx, q, facts)
+	client := r.Cluster.ClientAt(from)
+	upstream := r.newUpstream(ctx, q, client, facts)
 	if !q.isOrdinary() {
 		return upstream.await(ctx)
 	}
@@ -96,7 +97,6 @@ func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
 		return failure(q.Msg)
 	}
 	name := strings.TrimSuffix(plugin.Canonical(q.Question[0].Name), ".")
-	client := r.Cluster.ClientAt(from)
 	isUnlisted := facts == nil || facts.Incomplete || client.Undescribed
 	if isUnlisted && q.isForDocker() && !strings.Contains(name, ".svc.") && isDockersOwn(docker.within(possibleTime)) {
 		return docker.await(ctx)
@@ -115,7 +115,7 @@ func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
 		return q.respond(wire.RcodeSuccess, local, dockerTTL)
 	case d.Row != precedence.Cluster && len(local) > 0 && q.isForAddresses(): // as in Docker, replicas on this host
 		return q.respond(wire.RcodeSuccess, local, replicaTTL)
-	case d.Row == precedence.World && q.isForDocker() && facts.has(name, client):
+	case d.Row == precedence.World && q.isForDocker() && facts.has(name, client) && !isShadowed(q.Msg, client):
 		if m := docker.within(knownTime); isDockersOwn(m) || isEmpty(m) {
 			return m
 		}
@@ -126,7 +126,7 @@ func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
 // askNode asks the node's DNS server, with the container's upstreams in place of the host's.
 func (r *resolver) askNode(ctx context.Context, from netip.AddrPort, facts *Facts, upstream *exchange) *wire.Msg {
 	own := &plugin.ClientResolver{Exchange: upstream.forward, Exclusive: facts == nil || facts.OwnServers,
-		Guards: func() bool { return !r.sourceTo(facts).IsValid() }}
+		IsNode: facts != nil && facts.ViaNode, Guards: func() bool { return !r.sourceTo(facts).IsValid() }}
 	m, err := r.Cluster.QueryFor(ctx, upstream.query.Msg, from, upstream.query.tcp, own)
 	switch {
 	case errors.Is(err, plugin.ErrDrop):

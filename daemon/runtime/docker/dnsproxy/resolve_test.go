@@ -29,6 +29,7 @@ var ofContainer = netip.MustParseAddr("10.244.0.2")
 
 func (c *oneContainer) Facts(string) (*Facts, <-chan struct{}) { return c.facts, nil }
 func (c *oneContainer) Policed(string) []netip.Addr            { return nil }
+func (c *oneContainer) HasReplicas() bool                      { return false }
 func (c *oneContainer) IsCurrent() bool                        { return !c.stale }
 
 func (c *oneContainer) Address(string) netip.Addr {
