@@ -1,0 +1,149 @@
+package joined
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"nodenet/test/harness/servers"
+)
+
+// answers checks a query over both transports, without a retry.
+func (w *workload) answers(when, question string, allowed ...string) {
+	w.netns.T().Helper()
+	for _, transport := range []string{"udp", "tcp"} {
+		if got := w.ask(transport, question); !slices.Contains(allowed, got) {
+			w.netns.T().Errorf("%s: %s on %s, %s over %s: %s, want %s", when, w.name, w.netns.on.Name, question, transport,
+				got, strings.Join(allowed, " or "))
+		}
+	}
+}
+
+func (w *workload) willAnswer(question, want string) {
+	w.netns.T().Helper()
+	w.netns.Eventually(w.name+" on "+w.netns.on.Name+" resolves "+question, servers.Soon, func() error {
+		if got := w.ask("udp", question); got != want {
+			return errors.New(got + ", want " + want)
+		}
+		return nil
+	})
+}
+
+func onShop(runtime, name string, host int, aliases ...string) *workload {
+	return &workload{name: name, runtime: runtime, host: host, networks: []string{"shop"}, aliases: aliases}
+}
+
+func stopDaemon(on *servers.Server) {
+	on.Until("systemctl is-active nodenet-dns-standby")
+	on.Run("systemctl stop nodenet")
+}
+
+// TestSystemNamesOutage outlasts the two minutes after which a peer withdraws the node's workloads.
+func TestSystemNamesOutage(t *testing.T) {
+	w := newNamesSite(t, "docker network create edge")
+	db := onShop(byDocker, "db", 0)
+	queue := onShop(byPodman, "queue", 0)
+	web := onShop(byDocker, "web", 0)
+	wiki := onShop(byDocker, "remote", 1, "wiki")
+	cache := &workload{name: "cache", runtime: byDocker, bridge: "edge"}
+	dockerApp := onShop(byDocker, "docker-app", 0)
+	dockerApp.bridge = "edge"
+	dockerApp.search = "corp"
+	clients := []*workload{dockerApp, onShop(byPodman, "podman-app", 0), onShop(byAttach, "pod", 0)}
+	remoteApp := onShop(byDocker, "remote-app", 1)
+	w.launch(slices.Concat(clients, []*workload{db, queue, web, wiki, cache, remoteApp})...)
+
+	// A younger owner of each name waits on the other host.
+	time.Sleep(time.Second) // ages have a resolution of one second
+	w.launch(replicaOf("stage", "db", 1, "shop"), replicaOf("stage", "wiki", 0, "shop"))
+	w.hosts[0].Run("docker stop -t 0 web")
+	w.hosts[0].Until("nodectl endpoints | grep stage-db")
+	for _, client := range append(clients, remoteApp) {
+		client.willAnswer("db", db.addrs["shop"])
+		client.willAnswer("queue", queue.addrs["shop"])
+		client.willAnswer("wiki", wiki.addrs["shop"])
+		client.willAnswer("web", "NXDOMAIN")
+	}
+
+	keepsNames := func(when string, ofPeer ...string) {
+		t.Helper()
+		w.upstream.Clear()
+		for _, client := range clients {
+			for _, suffix := range []string{"", ".shop", ".shop.svc.cluster.local"} {
+				client.answers(when, "db"+suffix, db.addrs["shop"])
+				client.answers(when, "queue"+suffix, queue.addrs["shop"])
+				client.answers(when, "web"+suffix, "NXDOMAIN")
+				client.answers(when, "wiki"+suffix, append(ofPeer, wiki.addrs["shop"])...)
+			}
+			client.answers(when, "example.com", publicAddr)
+		}
+		dockerApp.answers(when, "cache", cache.addrs["edge"])
+		dockerApp.answers(when, "cache.edge", cache.addrs["edge"])
+		remoteApp.answers(when, "wiki", wiki.addrs["shop"])
+		remoteApp.answers(when, "example.com", publicAddr)
+		for _, name := range []string{"db", "db.shop", "queue", "web", "web.shop", "wiki", "wiki.shop", "cache"} {
+			if w.hasLeaked(name) {
+				t.Errorf("%s: an upstream has got a query for %s", when, name)
+			}
+		}
+	}
+	keepsNames("before the outage")
+
+	stopDaemon(w.hosts[0])
+	w.Eventually("the peer withdraws the node", 5*servers.Soon, func() error {
+		keepsNames("in the outage")
+		if t.Failed() {
+			t.FailNow()
+		}
+		_, err := w.hosts[1].Try("nodectl endpoints >endpoints; ! grep docker-app endpoints")
+		return err
+	})
+	keepsNames("after the withdrawal")
+
+	stopDaemon(w.hosts[1])
+	keepsNames("without any daemon", "SERVFAIL", "NXDOMAIN")
+
+	w.lan.Each("systemctl start nodenet")
+	remoteApp.willAnswer("db", db.addrs["shop"])
+	for _, client := range clients {
+		client.willAnswer("wiki", wiki.addrs["shop"])
+	}
+	keepsNames("after the outage")
+}
+
+// TestSystemNamesRemapped has containers whose network namespaces belong to another user namespace.
+func TestSystemNamesRemapped(t *testing.T) {
+	w := newNamesSite(t, `docker save bb >bb.tar; useradd remap; echo remap:200000:65536 | tee /etc/subuid >/etc/subgid
+		echo '{"userns-remap": "remap"}' | install -D /dev/stdin /etc/docker/daemon.json; systemctl restart docker
+		docker load <bb.tar; docker network create edge`)
+	stores := []*workload{onShop(byDocker, "db", 0), onShop(byDocker, "wiki", 1)}
+	w.launch(stores...)
+	for host, on := range w.hosts {
+		cache := &workload{name: "cache", runtime: byDocker, host: host, bridge: "edge"}
+		app := onShop(byDocker, "app-on-"+on.Name, host)
+		app.bridge = "edge"
+		w.launch(cache, app)
+		w.Want(on.Run("docker exec "+app.name+" cat /proc/self/uid_map"), " 200000 ")
+		for _, store := range stores {
+			app.willAnswer(store.name, store.addrs["shop"])
+		}
+		on.Until("nodectl status --check")
+		w.Reject(on.Run("nodectl status"), app.name)
+
+		keepsNames := func(when string) {
+			t.Helper()
+			for _, store := range stores {
+				app.answers(when, store.name, store.addrs["shop"])
+			}
+			app.answers(when, "cache", cache.addrs["edge"])
+			app.answers(when, "example.com", publicAddr)
+		}
+		keepsNames("before the outage")
+		stopDaemon(on)
+		keepsNames("in the outage")
+		on.Run("systemctl start nodenet")
+		keepsNames("after the outage")
+	}
+}
