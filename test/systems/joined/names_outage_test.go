@@ -82,6 +82,8 @@ func TestSystemNamesOutage(t *testing.T) {
 		dockerApp.answers(when, "cache", cache.addrs["edge"])
 		dockerApp.answers(when, "cache.edge", cache.addrs["edge"])
 		remoteApp.answers(when, "wiki", wiki.addrs["shop"])
+		remoteApp.answers(when, "db", db.addrs["shop"], "SERVFAIL", "NXDOMAIN")
+		remoteApp.answers(when, "queue", queue.addrs["shop"], "SERVFAIL", "NXDOMAIN")
 		remoteApp.answers(when, "example.com", publicAddr)
 		for _, name := range []string{"db", "db.shop", "queue", "web", "web.shop", "wiki", "wiki.shop", "cache"} {
 			if w.hasLeaked(name) {
@@ -92,12 +94,12 @@ func TestSystemNamesOutage(t *testing.T) {
 	keepsNames("before the outage")
 
 	stopDaemon(w.hosts[0])
-	w.Eventually("the peer withdraws the node", 5*servers.Soon, func() error {
+	w.Eventually("the peer withdraws the node", 2*servers.Soon, func() error {
 		keepsNames("in the outage")
 		if t.Failed() {
 			t.FailNow()
 		}
-		_, err := w.hosts[1].Try("nodectl endpoints >endpoints; ! grep docker-app endpoints")
+		_, err := w.hosts[1].Try("nodectl endpoints | grep 'docker-app.*node gone'")
 		return err
 	})
 	keepsNames("after the withdrawal")

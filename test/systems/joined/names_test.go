@@ -250,6 +250,7 @@ const daemonPID = "$(systemctl show -P MainPID nodenet)"
 // outages repeats no query. The peer is live, so all responses must stay the same.
 func (w *nameWalk) outages(on *servers.Server) {
 	on.Until("systemctl is-active nodenet-dns-standby")
+	w.inOutage = true
 	w.compareDuring(on, "systemctl restart nodenet")
 
 	on.Run("pid=" + daemonPID + "; kill -KILL $pid; while kill -0 $pid; do sleep 0.01; done")
@@ -268,6 +269,7 @@ func (w *nameWalk) outages(on *servers.Server) {
 	w.report("lookups", w.compareLookups())
 	w.compareDuring(on, "systemctl start nodenet")
 	w.report(on.Name+" is back", w.compare())
+	w.inOutage = false
 }
 
 // compareDuring repeats the whole table until a script has ended.
