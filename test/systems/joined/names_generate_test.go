@@ -19,12 +19,14 @@ const (
 // queriedNames returns what every client looks up.
 func queriedNames() []string {
 	names := []string{"example.com", "none.example.com", "nas", "nas.shop", "wiki.office", dottedAlias, linkAlias,
-		"example.com.pod.cluster.local", "shop-db-1", "shop-web-run-1", "pod", "pod.shop", "podman-app", "db.blog_default"}
+		"example.com.pod.cluster.local", "shop-db-1", "shop-web-run-1", "pod", "pod.shop", "podman-app",
+		"db.blog_default"}
 	for _, name := range slices.Concat(contestedNames, []string{"app", "web", "queue"}) {
 		names = append(names, name, name+".shop", name+".corp")
 	}
 	for _, name := range contestedNames {
-		names = append(names, name+".default", name+".edge", name+".shop.svc.cluster.local", name+".shop.pod.cluster.local")
+		names = append(names, name+".default", name+".edge")
+		names = append(names, name+".shop.svc.cluster.local", name+".shop.pod.cluster.local")
 	}
 	return names
 }
@@ -141,7 +143,8 @@ func standaloneWaves(rng *rand.Rand) (waves [][]*workload) {
 	name := pickOne(rng, contestedNames...)
 	networks := pickNetworks(rng)
 	for host := range 2 {
-		named := &workload{name: name, runtime: byDocker, host: host, networks: networks, bridge: pickOne(rng, "", "", "edge")}
+		named := &workload{name: name, runtime: byDocker, host: host, networks: networks}
+		named.bridge = pickOne(rng, "", "", "edge")
 		client := &workload{name: fmt.Sprint("tool", host+1), runtime: byDocker, host: host}
 		waves = append(waves, []*workload{named, configureClient(rng, client, "", "edge")})
 	}

@@ -82,7 +82,8 @@ func (j *nameJudge) probes() (cluster, world []nameProbe) {
 	j.rounds++
 	for n, name := range queriedNames() {
 		for c, client := range j.clients() {
-			p := nameProbe{client: client, name: name, qtype: "A", transport: "udp", want: j.model.resolve(client, name)}
+			p := nameProbe{client: client, name: name, qtype: "A", transport: "udp"}
+			p.want = j.model.resolve(client, name)
 			if (j.rounds+n+c)%4 == 0 {
 				p.transport = "tcp"
 			}

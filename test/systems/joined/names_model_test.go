@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-type lifeState int
+type lifeState string
 
 const (
-	stateCreated lifeState = iota
-	stateRunning
-	stateStopped
-	stateRemoved
+	stateCreated lifeState = "created"
+	stateRunning lifeState = "running"
+	stateStopped lifeState = "stopped"
+	stateRemoved lifeState = "removed"
 )
 
 const (

@@ -15,8 +15,8 @@ func (w *workload) answers(when, question string, allowed ...string) {
 	w.netns.T().Helper()
 	for _, transport := range []string{"udp", "tcp"} {
 		if got := w.ask(transport, question); !slices.Contains(allowed, got) {
-			w.netns.T().Errorf("%s: %s on %s, %s over %s: %s, want %s", when, w.name, w.netns.on.Name, question, transport,
-				got, strings.Join(allowed, " or "))
+			w.netns.T().Errorf("%s: %s on %s, %s over %s: %s, want %s", when, w.name, w.netns.on.Name,
+				question, transport, got, strings.Join(allowed, " or "))
 		}
 	}
 }

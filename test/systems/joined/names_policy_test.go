@@ -75,7 +75,7 @@ type vpnCase struct {
 	joined  []*workload
 }
 
-// startVPN creates the far end of the tunnels: a network namespace in which the LAN's name servers have their addresses.
+// startVPN creates the far end of the tunnels: a namespace with the addresses of the LAN's name servers.
 func (w *namesSite) startVPN(on *servers.Server) {
 	on.Run("ip netns add vpn; ip -n vpn link set lo up")
 	for _, resolver := range []string{hostsResolver, officeResolver} {

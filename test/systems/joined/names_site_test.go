@@ -33,7 +33,8 @@ type namesSite struct {
 // preparePodman works around systemd-nspawn, which has no second overlay and no keyring.
 const preparePodman = `mkdir -p /etc/containers; cd /etc/containers
 	printf '[containers]\nkeyring = false\ncgroups = "disabled"\nenv = ["PATH=/bin"]\n' >containers.conf
-	printf '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >storage.conf
+	printf '[storage]\ndriver = "vfs"\n' >storage.conf
+	printf 'runroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n' >>storage.conf
 	systemctl unmask podman.socket podman.service`
 
 const podmanCommand = "PODMAN_IGNORE_CGROUPSV1_WARNING=1 podman"
@@ -99,7 +100,8 @@ func (w *workload) command(args string) string {
 // createCommand takes a name, because Compose creates a successor under a temporary one.
 func (w *workload) createCommand(name string) string {
 	if w.runtime == byAttach {
-		return fmt.Sprintf("ip netns add %s; nodectl attach --netns %[1]s --network %s --namespace %[2]s", name, w.networks[0])
+		const attach = "ip netns add %s; nodectl attach --netns %[1]s --network %s --namespace %[2]s"
+		return fmt.Sprintf(attach, name, w.networks[0])
 	}
 	args := []string{"create --name", name}
 	add := func(flag, value string) {

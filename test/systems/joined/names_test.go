@@ -1,6 +1,7 @@
 package joined
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -92,10 +93,10 @@ func (w *nameWalk) describe() {
 	if !w.T().Failed() {
 		return
 	}
-	states := []string{stateCreated: "created", stateRunning: "running", stateStopped: "stopped", stateRemoved: "removed"}
+	shorten := strings.NewReplacer("--label com.docker.compose.", "", "--network name=", "")
 	for _, c := range w.model.workloads {
-		command := strings.NewReplacer("--label com.docker.compose.", "", "--network name=", "").Replace(c.createCommand(c.name))
-		w.T().Logf("wave %d, server%d, %s, %v: %s", c.wave, c.host+1, states[c.state], c.addrs, command)
+		command := shorten.Replace(c.createCommand(c.name))
+		w.T().Logf("wave %d, server%d, %s, %v: %s", c.wave, c.host+1, c.state, c.addrs, command)
 	}
 }
 
@@ -109,6 +110,7 @@ func (w *nameWalk) populate() {
 		for _, c := range wave {
 			if c.name == "queue" { // it owns its name before its first start
 				w.hosts[c.host].Run(c.createCommand(c.name))
+				c.state = stateCreated
 				c.netns.on = w.hosts[c.host]
 			} else {
 				started = append(started, c)
@@ -130,10 +132,8 @@ func (w *nameWalk) populate() {
 func (w *nameWalk) addControls(wave []*workload) {
 	var fresh []*workload
 	for _, client := range filterWorkloads(wave, func(c *workload) bool { return c.isClient }) {
-		control := &workload{runtime: byDocker, host: client.host, bridge: client.bridge, dns: client.dns, search: client.search}
-		if control.bridge == "" {
-			control.bridge = "control"
-		}
+		control := &workload{runtime: byDocker, host: client.host, dns: client.dns, search: client.search}
+		control.bridge = cmp.Or(client.bridge, "control")
 		control.name = fmt.Sprintf("control%d-%s-%s-%s", control.host+1, control.bridge, control.dns, control.search)
 		for _, known := range w.controls {
 			if known.name == control.name {
