@@ -354,7 +354,7 @@ func (s *Server) env(b *block) plugin.Env {
 		IsOwn:   func(addr netip.AddrPort, zone string) bool { return s.isOwn(b, addr, zone) },
 		Clients: s.clientsNow, Panicked: s.panicked, Docker: docker, LatestTime: s.opt.LatestTime, IsNode: s.isNode,
 		Decide: func(ctx context.Context, zone string, q precedence.Query) precedence.Decision {
-			if !strings.EqualFold(zone, s.searched+".") {
+			if !strings.EqualFold(strings.TrimSuffix(zone, "."), s.searched) {
 				return precedence.Decision{}
 			}
 			return s.Decide(ctx, q)

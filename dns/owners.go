@@ -112,24 +112,33 @@ func (c *clientIndex) Varies(name string) bool { return c.owners.Varies(name) }
 func (c *clientIndex) Overrides(a netip.Addr, full string) bool {
 	name := full[:len(full)-1]
 	if relative, inZone := precedence.InZone(name, c.zone); inZone {
-		workload, _, _ := precedence.SplitRelative(relative)
-		if len(c.owners.Holders(workload)) == 0 {
-			return false
-		}
-		who := c.shards[shardOf(a)][a.Unmap()].first
-		if !c.owners.Varies(workload) && (who == nil || who.Kind != state.EndpointPodman) {
-			return false
-		}
-		d := precedence.Decide(c.client(a), name, c)
-		return d.Exact || d.Undecided
+		return !c.owners.IsEmpty() && c.overridesZone(a.Unmap(), name, workloadIn(relative))
 	}
 	first, _, dotted := strings.Cut(name, ".")
-	if dotted && !c.mayHave(name) && !c.owners.Varies(first) {
+	varies := c.owners.Varies(first)
+	if dotted && !varies && !c.mayHave(name) {
 		return false
 	}
 	client := c.client(a)
-	maySearch := len(client.Search) > 0 && c.owners.Varies(first) // see precedence.Failures
+	maySearch := varies && len(client.Search) > 0 // see precedence.Failures
 	return maySearch || precedence.Decide(client, name, c).Row != precedence.World
+}
+
+func (c *clientIndex) overridesZone(a netip.Addr, name, workload string) bool {
+	if len(c.owners.Holders(workload)) == 0 {
+		return false
+	}
+	who := c.shards[shardOf(a)][a].first
+	if !c.owners.Varies(workload) && (who == nil || who.Kind != state.EndpointPodman) {
+		return false
+	}
+	d := precedence.Decide(c.client(a), name, c)
+	return d.Exact || d.Undecided
+}
+
+func workloadIn(relative string) string {
+	name, _, _ := precedence.SplitRelative(relative)
+	return name
 }
 
 // mayHave reports whether the cluster may have a name with several labels.
@@ -162,6 +171,9 @@ func (s *Server) Decide(ctx context.Context, q precedence.Query) precedence.Deci
 		c := s.clients.Load()
 		if c == nil {
 			return precedence.Decision{}
+		}
+		if relative, inZone := precedence.InZone(q.Name, c.zone); inZone && len(c.owners.Holders(workloadIn(relative))) == 0 {
+			return precedence.Decision{Row: precedence.Cluster, Name: relative} // as the zone has it
 		}
 		client := c.client(q.From)
 		if q.Completed && client.Kind == precedence.Podman {

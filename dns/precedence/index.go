@@ -75,8 +75,11 @@ func varies(holders []*Holder, name string) bool {
 	return slices.ContainsFunc(holders, isSpecial) || !slices.ContainsFunc(holders, runs)
 }
 
+// IsEmpty reports whether there is no holder.
+func (ix *Index) IsEmpty() bool { return ix.size == 0 }
+
 func (ix *Index) entry(name string) entry {
-	if ix.size == 0 {
+	if ix.IsEmpty() {
 		return entry{}
 	}
 	return ix.shards[shardOf(name)][name]

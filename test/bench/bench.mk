@@ -81,7 +81,7 @@ bench-cni: root package ## the plugin for container runtimes against the referen
 	@./.ci/deps systems
 	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/systems/runtimes ./test/systems/joined \
 	  -run '^TestFigures$$' -figures | \
-	  grep '×\|^ok\|FAIL\|SKIP'
+	  grep '×\|standby\|^ok\|FAIL\|SKIP'
 
 bench-packet: root build deps-systems ## CPU for round trips, megabytes and connections, against a VXLAN by hand, Docker's bridge and Swarm; as root
 	@status=0; for kernel in '' -debian; do \

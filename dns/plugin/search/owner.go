@@ -20,8 +20,7 @@ func (p *Search) decide(ctx context.Context, q *plugin.Query, name string) prece
 	}
 	d := p.env.Decide(ctx, p.Zone, precedence.Query{From: q.Client.Addr(), Name: name[:len(name)-1], Type: q.Type,
 		Completed: q.Depth > 0 || name != q.Name && inZone, Traced: q.Trace != nil, Project: precedence.ProjectIn(q.Msg)})
-	isOperators := func() bool { return plugin.Holds(slices.Collect(plugin.Select[plugin.Holder](p.env.Plugins)), name) }
-	if d.Row == precedence.Cluster && !inZone && isOperators() { // a static record, a hosts file or a zone file
+	if d.Row == precedence.Cluster && !inZone && plugin.Holds(p.holders, name) { // a static record, a hosts or zone file
 		return precedence.Decision{}
 	}
 	if q.Trace != nil && d.Row != precedence.World && (!inZone || d.Exact) {

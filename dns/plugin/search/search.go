@@ -41,6 +41,7 @@ type Search struct {
 	TTL  uint32 // of the alias, at most: a better name may come into being
 
 	env     plugin.Env
+	holders []plugin.Holder
 	answers *packed.Store // to the first questions of paths
 }
 
@@ -80,7 +81,10 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 }
 
 // Attach implements plugin.Attacher.
-func (p *Search) Attach(e plugin.Env) { p.env = e }
+func (p *Search) Attach(e plugin.Env) {
+	p.env = e
+	p.holders = slices.Collect(plugin.Select[plugin.Holder](e.Plugins))
+}
 
 // part is the place of a question in a search.
 type part uint8
@@ -222,7 +226,7 @@ type walk struct {
 func (w *walk) inLAN(ctx context.Context, domain string) {
 	name := w.base + domain + "."
 	if domain == "" || w.found != nil && !w.inCluster(name) || w.base == "localhost." ||
-		plugin.Holds(slices.Collect(plugin.Select[plugin.Holder](w.env.Plugins)), w.base) {
+		plugin.Holds(w.holders, w.base) {
 		return
 	}
 	if w.found == nil || slices.Equal(w.addresses(ctx, name), w.addresses(ctx, w.foundName)) {
@@ -267,8 +271,8 @@ func (w *walk) whole(ctx context.Context, path []string, next plugin.Handler) (*
 
 // isPublic reports whether a name is in a top-level domain that no namespace hides.
 func isPublic(name string) bool {
-	labels := wire.SplitDomainName(name)
-	return len(labels) > 1 && precedence.IsPublic(labels[len(labels)-1])
+	dot := strings.LastIndexByte(name[:len(name)-1], '.')
+	return dot > 0 && precedence.IsPublic(name[dot+1:len(name)-1])
 }
 
 // first answers the first question of a path, whose other suffixes are rest.

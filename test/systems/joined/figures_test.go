@@ -3,6 +3,8 @@ package joined
 import (
 	"flag"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,7 +35,9 @@ func TestFigures(t *testing.T) {
 	for _, on := range w.lan.Servers {
 		on.Run("nodectl service add db --port 80 --backend 10.244.9.8")
 		on.Until("docker network inspect pods")
-		apps = append(apps, w.start(on, "app", "--network pods"))
+		on.Run("docker network create shop")
+		w.start(on, "cache", "--network shop")
+		apps = append(apps, w.start(on, "app", "--network pods --network shop"))
 	}
 	compare := func(what string, rounds int, measure func(container) time.Duration) {
 		var times [2][]time.Duration
@@ -46,8 +50,11 @@ func TestFigures(t *testing.T) {
 		setUp := slices.Sorted(slices.Values(times[1]))[rounds/2]
 		t.Logf("%s: %v, with runtime setup %v: %.2f ×", what, joined, setUp, float64(joined)/float64(setUp))
 	}
-	for _, name := range []string{"db", "app", "example.com"} {
-		compare("query for "+name, 2000, func(c container) time.Duration {
+	queries := 0
+	for _, pattern := range []string{"db", "app", "cache", "example.com", "N.example.com"} { // the last is in no cache
+		compare("query for "+pattern, 2000, func(c container) time.Duration {
+			queries++
+			name := strings.Replace(pattern, "N", strconv.Itoa(queries), 1)
 			conn, err := c.dial("udp", embedded)
 			w.check(err)
 			defer conn.Close()
@@ -57,6 +64,8 @@ func TestFigures(t *testing.T) {
 			return time.Since(began)
 		})
 	}
+	memory := w.lan.Servers[0].Run("grep -E '^(Rss|Anonymous):' /proc/$(systemctl show -P MainPID nodenet-dns-standby)/smaps_rollup")
+	t.Log("memory of the standby:", strings.Fields(memory))
 	compare("docker run", 40, func(c container) time.Duration {
 		began := time.Now()
 		c.on.Run("docker run --rm --network pods bb true")

@@ -43,8 +43,8 @@ func (ns namespace) do(f func() error) error { return netns.Visit(ns.File, f) }
 // dialTime allows for one lost SYN. A dial occupies a thread.
 const dialTime = 1500 * time.Millisecond
 
-// dialDocker connects to Docker's resolver, from the address that is not redirected.
-func (ns namespace) dialDocker(ctx context.Context, tcp bool) (c net.Conn, err error) {
+// dial connects to Docker's resolver, from the address that is not redirected.
+func (ns namespace) dial(ctx context.Context, tcp bool) (c net.Conn, err error) {
 	from := net.IP(dnsredirect.Embedded.Addr().AsSlice())
 	protocol := "udp4"
 	dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: from}, Timeout: dialTime}

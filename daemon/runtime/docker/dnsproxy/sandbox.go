@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"sync/atomic"
 
 	wire "github.com/miekg/dns"
 
@@ -28,6 +29,9 @@ type sandbox struct {
 	tcp    *net.TCPListener
 	probe  dnsredirect.Probe
 	server *Server
+
+	preparing atomic.Bool
+	prepared  chan net.Conn
 }
 
 // listen serves the namespace at path, with the sockets of the previous process if it has left them.
@@ -57,6 +61,7 @@ func (ps *Proxies) Resume(id string, netns *os.File, udp *net.UDPConn, tcp *net.
 
 func (ps *Proxies) serve(s *sandbox) {
 	s.probe.Socket = s.udp
+	s.prepared = make(chan net.Conn)
 	r := &resolver{Proxies: ps, sandbox: s.id, network: s}
 	s.server = NewServer(func(ctx context.Context, q *wire.Msg, from netip.AddrPort, tcp bool) *wire.Msg {
 		return r.resolve(ctx, request{Msg: q, port: from.Port(), tcp: tcp})
@@ -91,6 +96,39 @@ func (s *sandbox) open(keeper *fdstore.Sockets) (err error) {
 
 func (s *sandbox) redirect() dnsredirect.Redirect {
 	return dnsredirect.Redirect{UDP: fdstore.Addr(s.udp).Port(), TCP: fdstore.Addr(s.tcp).Port()}
+}
+
+// dialDocker takes a socket that was opened in advance, because entering the namespace is slow. It has sent nothing
+// yet, so it meets the container's current rules.
+func (s *sandbox) dialDocker(ctx context.Context, tcp bool) (net.Conn, error) {
+	if tcp {
+		return s.dial(ctx, true)
+	}
+	if !s.preparing.Swap(true) {
+		go s.prepare()
+	}
+	select {
+	case c := <-s.prepared:
+		return c, nil
+	default:
+		return s.dial(ctx, false)
+	}
+}
+
+func (s *sandbox) prepare() {
+	defer s.preparing.Store(false)
+	for {
+		c, err := s.dial(s.server.reading, false)
+		if err != nil {
+			return
+		}
+		select {
+		case s.prepared <- c:
+		case <-s.server.reading.Done():
+			c.Close()
+			return
+		}
+	}
 }
 
 func (s *sandbox) isDirect() bool { return s.probe.IsDirect() }
