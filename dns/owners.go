@@ -144,7 +144,7 @@ func workloadIn(relative string) string {
 // mayHave reports whether the cluster may have a name with several labels.
 func (c *clientIndex) mayHave(name string) bool {
 	switch last := name[strings.LastIndexByte(name, '.')+1:]; {
-	case len(c.owners.Holders(name)) > 0, last == "svc", last == "pod", last == "node":
+	case len(c.owners.Holders(name)) > 0, last == "svc", last == "pod", last == "node", last == "podman":
 		return true
 	case precedence.IsPublic(last), c.cluster == nil:
 		return false

@@ -133,7 +133,7 @@ var table = []suite.Suite{
 		Needs: "package docker-new sshd firewalls", Except: "TestSystemJoined TestSystemNames*"},
 	{Name: "systems/joined:outage", Run: full, What: "names in a long outage, with userns-remap, a policy or a VPN",
 		Needs: "package docker-new",
-		Only:  "TestSystemNamesOutage TestSystemNamesRemapped TestSystemNamesUnderPolicy TestSystemNamesBehindVPN"},
+		Only:  "TestSystemNamesOutage TestSystemNamesRemapped TestSystemNamesUnderPolicy TestSystemNamesBe*"},
 	{Name: "systems/kubernetes:move", Run: full, What: "the move of a running cluster, kubeadm's upgrade, and the rollback",
 		Needs: "package kubernetes", Only: "TestSystemMove TestSystemInstallBesideAggregatedAPI"},
 	{Name: "systems/kubernetes:traefik", Run: full, What: "Gateway API and IngressRoute, by Traefik behind a LoadBalancer",

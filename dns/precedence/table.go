@@ -140,13 +140,21 @@ func (d *Decision) FullName(zone string) string {
 	return d.Name + "." + d.Namespace + ".svc." + zone + "."
 }
 
+// podmanDomain has the names of Podman's own networks.
+const podmanDomain = ".dns.podman"
+
 // Decide returns what a name means to a client.
 func Decide(c *Client, name string, names Names) Decision {
 	l := &lookup{Client: c, names: names, name: name}
 	if relative, ok := InZone(name, names.Zone()); ok {
 		return l.inZone(relative)
 	}
-	if target, isLink := c.Links[name]; isLink {
+	target, isLink := c.Links[name]
+	if bare, ok := strings.CutSuffix(name, podmanDomain); ok && c.Kind == Podman {
+		target = bare
+		isLink = true
+	}
+	if isLink {
 		linked := &lookup{Client: c, names: names, name: target}
 		if d := linked.walk(); len(d.Owner) > 0 {
 			d.Exact = true

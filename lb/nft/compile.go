@@ -310,10 +310,6 @@ func (c *compiler) stmt(s Stmt) {
 		c.longer(s)
 	case Forget:
 		c.forget(s)
-	case MatchBytes:
-		c.matchBytes(s)
-	case SetAddr:
-		c.setAddr(s)
 	case DNATPort:
 		c.dnatPort(s)
 	case MatchTTL:

@@ -359,6 +359,11 @@ func (cs *containers) write(ctx context.Context, t *tracked) error {
 	case err != nil && api.CodeOf(err) != api.CodeInvalid:
 		return fmt.Errorf("describe container %s: %w", c.name(), err)
 	}
+	if cs.kind == state.EndpointPodman {
+		if err := c.preferResolver(cs.Config.ServiceRange.DNS); err != nil {
+			return err
+		}
+	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if err != nil && t.fault == nil {

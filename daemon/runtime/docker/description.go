@@ -13,7 +13,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/config/usertext"
-	"nodenet/dns/plugin"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -38,17 +37,6 @@ func (c *container) aliasesOn(network string) []string {
 
 func (c *container) namesOn(network string) []string {
 	return word.ContainerNames(c.ownNames(), slices.Sorted(slices.Values(c.aliasesOn(network))))
-}
-
-// searchDomains returns those of a container that are not the cluster's.
-func (c *container) searchDomains(clusterZone string) (domains []string) {
-	file, _ := plugin.ReadResolvConf(c.ResolvConfPath) // without the file it has none
-	for _, domain := range file.Search {
-		if domain != "." && !plugin.InZone(clusterZone+".", domain) {
-			domains = append(domains, strings.TrimSuffix(domain, "."))
-		}
-	}
-	return domains
 }
 
 // description is what the runtime's answer says of a container that runs.

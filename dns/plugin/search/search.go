@@ -297,7 +297,9 @@ func (w *walk) first(ctx context.Context, rest []string, next plugin.Handler, cl
 	case d.Exact || d.Undecided:
 		return w.exact(ctx, w.q, &d), nil
 	case d.Row != precedence.World:
-		return w.owned(ctx, &d, ""), nil
+		if m := w.owned(ctx, &d, ""); m.Rcode != wire.RcodeNameError {
+			return m, nil
+		}
 	case isPublic(w.base):
 		if w.asIs(ctx); w.found == nil && !w.broken {
 			w.through(ctx, rest)

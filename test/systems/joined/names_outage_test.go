@@ -149,3 +149,29 @@ func TestSystemNamesRemapped(t *testing.T) {
 		keepsNames("after the outage")
 	}
 }
+
+// TestSystemNamesBesideAardvark has Podman's containers on a bridge of its own too, which has another DNS server.
+func TestSystemNamesBesideAardvark(t *testing.T) {
+	w := newNamesSite(t, "true")
+	host := w.hosts[0]
+	host.Run(podmanCommand + " network create edge")
+	wiki := onShop(byDocker, "wiki", 1)
+	own := &workload{name: "db", runtime: byPodman, bridge: "edge"}
+	w.launch(wiki, own, onShop(byDocker, "other", 1, "db"))
+	var apps []*workload
+	for _, name := range []string{"a", "b", "c", "d", "e", "f"} { // the order of the two servers is random
+		app := onShop(byPodman, "app-"+name, 0)
+		app.bridge = "edge"
+		w.launch(app)
+		apps = append(apps, app)
+	}
+	for _, app := range apps {
+		for name, address := range map[string]string{"wiki": wiki.addrs["shop"], "db": own.addrs["edge"], "db.dns.podman": own.addrs["edge"]} {
+			host.Until(app.command("exec " + app.name + " ping -c 1 -W 1 " + name + " | grep -F '(" + address + ")'"))
+		}
+	}
+	host.Run(own.command("stop -t 0 db"))
+	for _, app := range apps {
+		host.Until(app.command("exec " + app.name + " ping -c 1 -W 1 db 2>&1 | grep 'bad address'"))
+	}
+}
