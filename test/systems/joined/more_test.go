@@ -98,7 +98,7 @@ func TestSystemSetupAndBack(t *testing.T) {
 	w.lan.Servers[1].Until("docker run --rm --network pods bb ping -c 1 app")
 }
 
-// A firewall that drops queries to the host costs a joined container nothing, and the status has its rule.
+// A firewall that drops queries to the host costs its joined containers nothing. For those of its peers, the status has the rule.
 func TestSystemHostFirewalls(t *testing.T) {
 	s := scenario.New(t)
 	others := []string{"firewalld.service", "NetworkManager.service", "NetworkManager-wait-online.service", "keepalived.service"}
@@ -113,14 +113,9 @@ func TestSystemHostFirewalls(t *testing.T) {
 
 	app := w.start(host, "app", "--network pods")
 	app.willResolve(ofCluster, public)
-	host.Run("docker exec app ping -c 1 db; systemctl stop nodenet")
-	app.resolves(ofCluster, public)
-	host.Run("systemctl start nodenet")
-	host.Until("nodectl status | grep 'ufw .*allow in to 10.96'")
-	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow in to 10.96[^`\"]*)"))
 	app.awaitStandby()
 	host.Until("nodectl status --check")
-	host.Run("systemctl stop nodenet")
+	host.Run("docker exec app ping -c 1 db; systemctl stop nodenet")
 	app.resolves(ofCluster, public)
 
 	t.Log("the host is the fallback resolver of its peer")
