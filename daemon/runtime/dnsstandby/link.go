@@ -47,6 +47,7 @@ type Link struct {
 	Options
 	store   store
 	wake    chan struct{}
+	newest  atomic.Uint64 // revision
 	failure atomic.Pointer[error]
 	covers  atomic.Bool
 
@@ -95,6 +96,12 @@ func (l *Link) noteCoverage() {
 	if l.covers.Swap(covers) != covers {
 		l.Changed()
 	}
+}
+
+// Set says that the DNS server is about to apply a revision. It never blocks.
+func (l *Link) Set(rev uint64) {
+	l.newest.Store(rev)
+	l.Wake()
 }
 
 // Wake says that the settings may have changed. It never blocks.
@@ -149,7 +156,8 @@ func (l *Link) Run(ctx context.Context) error {
 	retry := starts.First
 	for changed := true; ; {
 		applied := l.Applied()
-		connected, err := l.step(ctx, changed)
+		v := l.View()
+		connected, err := l.step(ctx, v, changed)
 		var beat <-chan time.Time
 		switch {
 		case ctx.Err() != nil:
@@ -163,6 +171,8 @@ func (l *Link) Run(ctx context.Context) error {
 			continue
 		case connected:
 			beat = time.After(heartbeat)
+		case cmp.Or(v, new(state.View)).Rev >= l.newest.Load():
+			applied = nil // a node without workloads sleeps until Set
 		}
 		l.failure.Store(nil)
 		retry = starts.First
@@ -181,8 +191,7 @@ func (l *Link) Run(ctx context.Context) error {
 	}
 }
 
-func (l *Link) step(ctx context.Context, changed bool) (connected bool, err error) {
-	v := l.View()
+func (l *Link) step(ctx context.Context, v *state.View, changed bool) (connected bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if v == nil || l.ended {
