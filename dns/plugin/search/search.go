@@ -296,7 +296,7 @@ func (w *walk) first(ctx context.Context, rest []string, next plugin.Handler, cl
 	switch {
 	case d.Exact || d.Undecided:
 		return w.exact(ctx, w.q, &d), nil
-	case d.Row != precedence.World:
+	case d.Row != precedence.World && !plugin.InZone(w.Zone, w.base): // a full name is the last of the path
 		if m := w.owned(ctx, &d, ""); m.Rcode != wire.RcodeNameError {
 			return m, nil
 		}
