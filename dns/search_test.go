@@ -405,6 +405,9 @@ func TestSearchIsTheWalk(t *testing.T) {
 		if len(strings.Split(name, ".")) > 2 && (last == ns || strings.HasSuffix(name, "."+ns+".svc")) {
 			return // one of its questions is the first one of the name without these labels
 		}
+		if v.Service(ns+"/"+name) != nil {
+			return // a service keeps its name also without an address, where a plain walk goes on
+		}
 		// And when a client goes on walking, whatever it hears, it finds the same.
 		again := [2]string{}
 		for _, suffix := range append(search, "") {
