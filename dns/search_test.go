@@ -375,6 +375,7 @@ func TestSearchIsTheWalk(t *testing.T) {
 		// A step that fails, as an external name that leads to itself does, it
 		// leaves out; the answer to the first question says nothing then.
 		walked, broken := [2]string{}, false
+		endsOutside := false
 		fails := func(m *wire.Msg) bool {
 			return m.Rcode != wire.RcodeSuccess && m.Rcode != wire.RcodeNameError
 		}
@@ -384,6 +385,7 @@ func TestSearchIsTheWalk(t *testing.T) {
 			broken = broken || fails(r4) || fails(r6)
 			if hasAddress(r4) || hasAddress(r6) {
 				walked = [2]string{addressesOf(r4), addressesOf(r6)}
+				endsOutside = suffix == ""
 				break
 			}
 		}
@@ -405,8 +407,8 @@ func TestSearchIsTheWalk(t *testing.T) {
 		if len(strings.Split(name, ".")) > 2 && (last == ns || strings.HasSuffix(name, "."+ns+".svc")) {
 			return // one of its questions is the first one of the name without these labels
 		}
-		if v.Service(ns+"/"+name) != nil {
-			return // a service keeps its name also without an address, where a plain walk goes on
+		if endsOutside && v.Service(ns+"/"+name) != nil {
+			walked = [2]string{} // a service keeps its name also without an address
 		}
 		// And when a client goes on walking, whatever it hears, it finds the same.
 		again := [2]string{}
