@@ -198,6 +198,9 @@ func (s *Server) Decide(ctx context.Context, q precedence.Query) precedence.Deci
 	}
 }
 
+// NoteFailure says that a query has failed, although Decide has named an owner that runs.
+func (s *Server) NoteFailure(q precedence.Query) { s.failures.Note(s.ClientAt(q.From), q, time.Now()) }
+
 // mayBeStarting reports whether a stopped owner may be a container of this node whose endpoint has no names yet.
 func (c *clientIndex) mayBeStarting(d *precedence.Decision) bool {
 	isLocal := func(h *precedence.Holder) bool { return h.Node == string(c.view.Self) }

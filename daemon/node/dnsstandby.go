@@ -181,18 +181,30 @@ func ServeDNSStandby(logs io.Writer, socket string, probe ...string) error {
 		return fmt.Errorf("%w: the daemon starts this command, by %s", err, dnsstandby.Unit)
 	}
 	log := slog.New(slog.NewTextHandler(logs, nil))
+	standby := dnsstandby.Process{Log: log, Program: program}
+	manager, err := fdstore.OpenSystemd(log)
+	if err != nil {
+		return err
+	}
+	if manager != nil {
+		defer manager.Close()
+		standby.Manager = manager
+	}
 	go func() { _ = runTrim(ctx, nil) }() // it has no error
 	go func() {
 		if err := notify(ctx, log, func() (string, bool) { return "", true }, func() bool { return false }); err != nil {
 			log.Error("service manager not notified", "err", err)
 		}
 	}()
-	(&dnsstandby.Process{Log: log, Program: program}).Run(ctx, ln)
+	standby.Run(ctx, ln)
 	return nil
 }
 
 // ReleaseContainerDNS returns Docker's containers to its resolver after the standby has ended, unless the daemon runs.
 func ReleaseContainerDNS() error {
+	if os.Getenv("SERVICE_RESULT") != "success" && !systemd.Stops(context.Background(), dnsstandby.Unit) {
+		return nil // systemd starts the next one
+	}
 	c, err := net.DialTimeout("unix", config.DefaultSocket, time.Second)
 	if err == nil {
 		return c.Close()

@@ -91,6 +91,16 @@ func (ix *Index) Holders(name string) []*Holder { return ix.entry(name).holders 
 // Varies is a quick test. If it is false, the name has at most one owner, which runs and is healthy.
 func (ix *Index) Varies(name string) bool { return ix.entry(name).varies }
 
+// All returns each holder once, in no order.
+func (ix *Index) All() (all []*Holder) {
+	for _, shard := range &ix.shards {
+		for name, e := range shard {
+			all = append(all, filter(e.holders, func(h *Holder) bool { return h.Names[0] == name })...)
+		}
+	}
+	return all
+}
+
 // Varying returns the names with several holders for which Varies is true, in no order.
 func (ix *Index) Varying() iter.Seq[string] {
 	return func(yield func(string) bool) {

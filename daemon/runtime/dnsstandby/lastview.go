@@ -28,6 +28,15 @@ type lastView struct {
 	work     sync.WaitGroup // queries to peers that nobody waits for
 }
 
+func (v *lastView) take(m message) {
+	if m.Settings != nil {
+		v.Settings = *m.Settings
+	}
+	if m.Names != nil {
+		v.apply(m.Names)
+	}
+}
+
 func (v *lastView) apply(n *Names) {
 	if n.Complete || v.services == nil {
 		v.Index = precedence.Index{}
@@ -95,6 +104,11 @@ func (v *lastView) decide(client *precedence.Client, q precedence.Query) precede
 		d.Owner = nil // a replica may have started on another node: QueryFor asks a peer
 	}
 	return v.failures.Apply(client, q, d, time.Now())
+}
+
+// NoteFailure implements dnsproxy.Cluster.
+func (v *lastView) NoteFailure(q precedence.Query) {
+	v.failures.Note(v.ClientAt(q.From), q, time.Now())
 }
 
 // Wait implements dnsproxy.Cluster.

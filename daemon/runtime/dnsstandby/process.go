@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"nodenet/daemon/runtime/docker/dnsproxy"
+	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 )
@@ -27,12 +28,15 @@ type Program interface {
 type Process struct {
 	Log     *slog.Logger
 	Program Program
+	// Manager keeps the state of a standby that crashes. It may be nil.
+	Manager fdstore.Store
 
 	part    *supervise.Part
 	view    lastView
 	held    descriptors
 	daemon  *conn // nil: none is connected
 	serving *takeover
+	isKept  bool // the Manager has a checkpoint, or part of one
 }
 
 // event is a new connection, one of its messages, or its end.
@@ -57,8 +61,10 @@ func (p *Process) Run(ctx context.Context, ln *net.UnixListener) {
 	defer ln.Close()
 	defer p.release()
 
-	silence := time.NewTimer(time.Hour)
-	silence.Stop()
+	silence := time.NewTimer(restartTime)
+	if p.restore() {
+		p.takeOver()
+	}
 	sweep := reconcile.Beat(reconcile.Poll)
 	for {
 		select {
@@ -76,7 +82,7 @@ func (p *Process) Run(ctx context.Context, ln *net.UnixListener) {
 			p.takeOver()
 		case <-sweep:
 			sweep = reconcile.Beat(reconcile.Poll)
-			if _, err := os.Stat(ln.Addr().String()); err != nil || p.daemon == nil && p.isUseless(ctx) {
+			if _, err := os.Stat(ln.Addr().String()); err != nil || p.serving != nil && p.daemon == nil && p.isUseless(ctx) {
 				return
 			}
 			p.dropEnded()
@@ -142,12 +148,7 @@ func (p *Process) handle(e event) (wait time.Duration, matters bool) {
 		p.daemon = nil
 		return restartTime, true
 	}
-	if e.Settings != nil {
-		p.view.Settings = *e.Settings
-	}
-	if e.Names != nil {
-		p.view.apply(e.Names)
-	}
+	p.view.take(e.message)
 	return frozenAfter, true
 }
 
@@ -195,6 +196,9 @@ func (p *Process) takeOver() {
 		}
 	}
 	p.serving = t
+	if err := p.checkpoint(); err != nil {
+		p.Log.Error("a crash of the standby would lose the names", "err", err)
+	}
 }
 
 func (p *Process) serveResolver(s *dnsproxy.Server, name string) io.Closer {
@@ -268,12 +272,14 @@ func (p *Process) dropEnded() {
 		delete(p.serving.sandboxes, id)
 		for _, prefix := range []string{dnsproxy.KeptUDP, dnsproxy.KeptTCP, dnsproxy.KeptNetns} {
 			p.held.drop(ProxySockets + prefix + id)
+			p.dropKept(ProxySockets + prefix + id)
 		}
 	}
 }
 
 // standBack leaves further queries to the daemon, and finishes the pending ones.
 func (p *Process) standBack() {
+	defer p.dropCheckpoint()
 	t := p.serving
 	if t == nil {
 		return

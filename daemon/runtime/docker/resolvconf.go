@@ -32,7 +32,9 @@ func (c *container) preferResolver(resolver netip.Addr) error {
 	if ours <= first || len(c.HostConfig.DNS) > 0 {
 		return nil
 	}
-	lines[first], lines[ours] = lines[ours], lines[first]
+	line := lines[ours]
+	lines = slices.Delete(lines, ours, ours+1)
+	lines = slices.Insert(lines, first, line)
 	f, err := os.OpenFile(c.ResolvConfPath, os.O_WRONLY, 0)
 	if err != nil {
 		return fmt.Errorf("order the name servers of container %s: %w", c.name(), err)

@@ -238,8 +238,21 @@ func (h *shop) daemonStops() {
 	h.Until("! systemctl is-active nodenet")
 	h.check(h.app.gets("udp", ofCluster, ofDocker, "example.com MX=mx.example.com"))
 
+	for range 2 {
+		h.Run(crashStandby)
+		h.check(h.app.gets("udp", ofCluster, ofDocker, public))
+	}
+
 	// Without either process, Docker's resolver is left.
-	h.Run("systemctl kill -s KILL --kill-whom=main nodenet-dns-standby")
+	h.Run("systemctl stop nodenet-dns-standby")
+	h.Until(h.app.inside("! nft list table ip nodenet-dns"))
+	h.app.resolves(ofDocker, public)
+	h.Run("cp Nodefile /etc/nodenet; systemctl restart nodenet")
+	h.app.willResolve(ofCluster, public)
+	h.app.awaitStandby()
+
+	// Both crash at once, and the daemon cannot start.
+	h.Run("echo '}' >>/etc/nodenet/Nodefile; systemctl kill -s KILL --kill-whom=main nodenet-dns-standby nodenet")
 	h.Until(h.app.inside("! nft list table ip nodenet-dns"))
 	h.app.resolves(ofDocker, public)
 	h.Run("cp Nodefile /etc/nodenet; systemctl restart nodenet")

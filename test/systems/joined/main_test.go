@@ -206,6 +206,11 @@ const dockerState = "cat /run/docker.pid /etc/docker/daemon.json 2>&1 || true"
 // untouched succeeds in a network namespace that has nothing of nodenet.
 const untouched = `! { nft list tables; ss -Hlntup; grep . /proc/sys/net/ipv4/conf/*/route_localnet; } | grep -E 'node(net|ctl)|:1$'`
 
+// crashStandby kills a standby that serves, and waits for the next one.
+const crashStandby = `unit=nodenet-dns-standby; pid=$(systemctl show -P MainPID $unit)
+	until ls -l /proc/1/fd | grep -q memfd:view; do sleep 0.01; done; kill -KILL $pid
+	while kill -0 $pid || ! systemctl is-active $unit; do sleep 0.01; done`
+
 // awaitStandby waits until the standby has the container's sockets.
 func (c container) awaitStandby() {
 	c.T().Helper()

@@ -50,7 +50,6 @@ type nameJudge struct {
 	model    nameModel
 	controls map[*workload]*workload // by client
 	rounds   int
-	inOutage bool
 
 	mu       sync.Mutex
 	faults   []string
@@ -166,16 +165,8 @@ func (j *nameJudge) compareWithControl(p nameProbe) {
 
 // findLeaks needs all queries since the last upstream.Clear to be among the probes.
 func (j *nameJudge) findLeaks(probes []nameProbe) {
-	// In an outage only Docker knows whether a container on its bridge has restarted. If not, it forwards the query.
-	excused := map[string]bool{}
 	for _, p := range probes {
-		isDockersOnly := p.name == linkAlias || strings.HasSuffix(p.name, "."+p.client.bridge)
-		if j.inOutage && isDockersOnly && p.want.allows(p.qtype, "NXDOMAIN") {
-			excused[p.name] = true
-		}
-	}
-	for _, p := range probes {
-		if !excused[p.name] && j.hasLeaked(p.name) {
+		if j.hasLeaked(p.name) {
 			j.faults = append(j.faults, "an upstream has got a query for "+p.name)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"nodenet/test/harness/servers"
 )
@@ -56,7 +55,6 @@ func TestSystemNamesOutage(t *testing.T) {
 	w.launch(slices.Concat(clients, []*workload{db, queue, web, wiki, cache, remoteApp})...)
 
 	// A younger owner of each name waits on the other host.
-	time.Sleep(time.Second) // ages have a resolution of one second
 	w.launch(replicaOf("stage", "db", 1, "shop"), replicaOf("stage", "wiki", 0, "shop"))
 	w.hosts[0].Run("docker stop -t 0 web")
 	w.hosts[0].Until("nodectl endpoints | grep stage-db")
@@ -107,6 +105,18 @@ func TestSystemNamesOutage(t *testing.T) {
 	stopDaemon(w.hosts[1])
 	keepsNames("without any daemon", "SERVFAIL", "NXDOMAIN")
 
+	w.hosts[0].Run(crashStandby)
+	keepsNames("after a crash of the standby", "SERVFAIL", "NXDOMAIN")
+
+	w.hosts[0].Run("docker stop -t 0 cache")
+	found, err := dockerApp.lookUp([]string{"cache"})
+	w.check(err)
+	if found["cache"] != "NXDOMAIN" || w.hasLeaked("cache.edge") || w.hasLeaked("cache.corp") {
+		t.Errorf("cache has stopped in the outage: it is %s, or an upstream has got its name", found["cache"])
+	}
+	w.hosts[0].Run("docker start cache")
+	w.inspect(cache)
+
 	w.lan.Each("systemctl start nodenet")
 	remoteApp.willAnswer("db", db.addrs["shop"])
 	for _, client := range clients {
@@ -147,6 +157,48 @@ func TestSystemNamesRemapped(t *testing.T) {
 		keepsNames("in the outage")
 		on.Run("systemctl start nodenet")
 		keepsNames("after the outage")
+	}
+}
+
+// TestSystemNamesBesideSwarm has clients on a network of Swarm too, whose names Docker's API does not list.
+func TestSystemNamesBesideSwarm(t *testing.T) {
+	w := newNamesSite(t, `docker swarm init --advertise-addr 127.0.0.1; docker network create -d overlay --attachable old
+		docker service create -d --init --name cache --no-resolve-image --network name=old,alias=nas.shop bb sleep 1d`)
+	db := onShop(byDocker, "db", 0)
+	w.launch(db, onShop(byDocker, "store", 1, "cache", "nas"))
+	for host, on := range w.hosts {
+		const format = `'{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}'`
+		vip := w.Match(on.Run("docker service inspect -f "+format+" cache"), `([0-9.]+)/`)
+		app := onShop(byDocker, "app-on-"+on.Name, host)
+		app.bridge = "old"
+		app.flags = "--dns-option ndots:1"
+		w.launch(app)
+		app.willAnswer("cache", vip)
+		app.willAnswer("db", db.addrs["shop"])
+
+		keepsNames := func(when string) {
+			t.Helper()
+			w.upstream.Clear()
+			for _, name := range []string{"cache", "nas.shop"} {
+				app.answers(when, name, vip)
+				app.answers(when, name+" AAAA", "NOERROR")
+			}
+			app.answers(when, "db", db.addrs["shop"])
+			app.answers(when, "db.shop", db.addrs["shop"])
+			app.answers(when, "example.com", publicAddr)
+			for _, qtype := range []string{"AAAA", "TXT", "HTTPS", "ANY"} {
+				app.ask("udp", "db.shop "+qtype)
+			}
+			for _, name := range []string{"db", "db.shop", "cache", "nas.shop"} {
+				if w.hasLeaked(name) {
+					t.Errorf("%s: an upstream of %s has got a query for %s", when, on.Name, name)
+				}
+			}
+		}
+		keepsNames("before the outage")
+		stopDaemon(on)
+		keepsNames("in the outage")
+		on.Run("systemctl start nodenet")
 	}
 }
 

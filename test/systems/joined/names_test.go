@@ -117,7 +117,7 @@ func (w *nameWalk) populate() {
 			}
 		}
 		w.launch(started...)
-		nextSecond := time.After(time.Second) // ages have a resolution of one second
+		nextSecond := time.After(time.Second) // the age of a pod counts from the end of its second
 		w.addControls(wave)
 		if i == 0 {
 			w.replicasAreNoProblem()
@@ -250,7 +250,6 @@ const daemonPID = "$(systemctl show -P MainPID nodenet)"
 // outages repeats no query. The peer is live, so all responses must stay the same.
 func (w *nameWalk) outages(on *servers.Server) {
 	on.Until("systemctl is-active nodenet-dns-standby")
-	w.inOutage = true
 	w.compareDuring(on, "systemctl restart nodenet")
 
 	on.Run("pid=" + daemonPID + "; kill -KILL $pid; while kill -0 $pid; do sleep 0.01; done")
@@ -267,9 +266,10 @@ func (w *nameWalk) outages(on *servers.Server) {
 	w.compareDuring(on, "systemctl stop nodenet")
 	w.report(on.Name+" is stopped", w.compare())
 	w.report("lookups", w.compareLookups())
+	on.Run(crashStandby)
+	w.report("its standby has crashed", w.compare())
 	w.compareDuring(on, "systemctl start nodenet")
 	w.report(on.Name+" is back", w.compare())
-	w.inOutage = false
 }
 
 // compareDuring repeats the whole table until a script has ended.

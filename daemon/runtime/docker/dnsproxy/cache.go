@@ -65,8 +65,13 @@ func (c *cache) get(key cacheKey, now time.Time) *wire.Msg {
 }
 
 func (c *cache) put(key cacheKey, m *wire.Msg, now time.Time) {
-	life := lifeOf(m)
-	if !key.cacheable || life == 0 || isDockersOwn(m) {
+	if !isDockersOwn(m) {
+		c.keep(key, m, now, lifeOf(m))
+	}
+}
+
+func (c *cache) keep(key cacheKey, m *wire.Msg, now time.Time, life time.Duration) {
+	if !key.cacheable || life == 0 {
 		return
 	}
 	c.mu.Lock()

@@ -32,6 +32,7 @@ import (
 type Cluster interface {
 	ClientAt(netip.Addr) *precedence.Client
 	Decide(context.Context, precedence.Query) precedence.Decision
+	NoteFailure(precedence.Query)
 	QueryFor(ctx context.Context, q *wire.Msg, from netip.AddrPort, tcp bool, own *plugin.ClientResolver) (*wire.Msg, error)
 	Wait(ctx context.Context, rev uint64) error
 	Changed() <-chan struct{}

@@ -81,21 +81,22 @@ func (r *resolver) sourceTo(facts *Facts) netip.Addr {
 	return netip.Addr{}
 }
 
-// newUpstream returns the exchange for the names of the world. facts may be nil.
+// newUpstream returns the exchange for the names of the world.
 //
 // Before version 28, Docker forwards them from the container, where they would meet its egress policy. They leave from
 // the host then, as in later versions. Servers of --dns are the container's own choice, and stay under the policy.
-func (r *resolver) newUpstream(ctx context.Context, q request, client *precedence.Client, facts *Facts) *exchange {
-	e := r.newExchange(ctx, q, func(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
-		return r.limited(0, func() *wire.Msg {
-			fromHost := r.containers.Policed(r.sandbox)
-			if facts != nil && isShadowed(q, client) {
+func (l *lookup) newUpstream(ctx context.Context) *exchange {
+	facts := l.facts
+	e := l.newExchange(ctx, l.query, func(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
+		return l.limited(0, func() *wire.Msg {
+			fromHost := l.containers.Policed(l.sandbox)
+			if facts != nil && isShadowed(q, l.client) {
 				fromHost = facts.Addrs
 			}
-			if len(fromHost) > 0 && slices.Contains(fromHost, r.sourceTo(facts)) && !facts.OwnServers {
+			if len(fromHost) > 0 && slices.Contains(fromHost, l.sourceTo(facts)) && !facts.OwnServers && l.unlisted() == nil {
 				return AskServers(ctx, facts.Servers, q, tcp)
 			}
-			return r.send(ctx, q, tcp)
+			return l.send(ctx, q, tcp)
 		})
 	})
 	e.cached = true
@@ -145,7 +146,11 @@ func roundTrip(ctx context.Context, c net.Conn, q *wire.Msg) *wire.Msg {
 	if opt := q.IsEdns0(); opt != nil {
 		conn.UDPSize = max(conn.UDPSize, opt.UDPSize())
 	}
-	if conn.WriteMsg(q) != nil {
+	packed, err := q.Pack() // WriteMsg would want the key of a TSIG record
+	if err != nil {
+		return nil
+	}
+	if _, err := conn.Write(packed); err != nil {
 		return nil
 	}
 	for {
@@ -212,6 +217,15 @@ func (e *exchange) within(limit time.Duration) *wire.Msg {
 	return e.await(ctx)
 }
 
+func (e *exchange) isDone() bool {
+	select {
+	case <-e.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // forward implements plugin.ClientResolver.Exchange.
 func (e *exchange) forward(ctx context.Context, q *wire.Msg) *wire.Msg {
 	if q.Question[0] == e.query.Question[0] {
@@ -227,9 +241,7 @@ func (e *exchange) forward(ctx context.Context, q *wire.Msg) *wire.Msg {
 // hasGiven reports whether the node's response only repeats this one. The container then gets the original, with its
 // flags, order and EDNS options.
 func (e *exchange) hasGiven(m *wire.Msg) bool {
-	select {
-	case <-e.done:
-	default:
+	if !e.isDone() {
 		return false
 	}
 	original := e.response.Answer

@@ -1,6 +1,7 @@
 package dnsproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -22,7 +23,7 @@ const (
 	// all containers have started.
 	factsTime = time.Second
 
-	// Docker has this long for a name that it should have, and for one that it may have. It forwards any other.
+	// Docker has this long for a name that it should have, and for one that it may have.
 	knownTime    = 3 * time.Second
 	possibleTime = time.Second
 
@@ -44,8 +45,11 @@ func (q request) isOrdinary() bool {
 	if q.Opcode != wire.OpcodeQuery || len(q.Question) != 1 || q.IsTsig() != nil {
 		return false
 	}
-	return q.Question[0].Qclass == wire.ClassINET && q.Question[0].Qtype != wire.TypeANY
+	return q.Question[0].Qclass == wire.ClassINET
 }
+
+// name returns that of the question, as package precedence has it.
+func (q request) name() string { return strings.TrimSuffix(plugin.Canonical(q.Question[0].Name), ".") }
 
 // isForAddresses reports whether Docker responds to the query by a container's name.
 func (q request) isForAddresses() bool {
@@ -78,93 +82,101 @@ type resolver struct {
 	awaited   sync.Once
 	forwarded atomic.Int32
 	cache     cache
+	lacking   cache // the questions that Docker has no name for
 }
 
 // resolve returns the response of the owner that the table of precedence names, or nil if the node drops the query.
 func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
-	docker := r.newExchange(ctx, q, r.askDocker)
 	from := r.containers.Address(r.sandbox)
 	if !from.IsValid() {
-		return docker.await(ctx)
+		return r.newExchange(ctx, q, r.askDocker).await(ctx)
 	}
-	facts := r.awaitFacts(ctx, from)
-	client := r.Cluster.ClientAt(from)
-	upstream := r.newUpstream(ctx, q, client, facts)
-	if !q.isOrdinary() {
-		return upstream.await(ctx)
-	}
-	if facts != nil && r.Cluster.Wait(ctx, facts.Rev) != nil {
-		return failure(q.Msg)
-	}
-	name := strings.TrimSuffix(plugin.Canonical(q.Question[0].Name), ".")
-	isUnlisted := facts == nil || facts.Incomplete || client.Undescribed
-	if isUnlisted && q.isForDocker() && !strings.Contains(name, ".svc.") && isDockersOwn(docker.within(possibleTime)) {
-		return docker.await(ctx)
-	}
-
-	d := r.Cluster.Decide(ctx, precedence.Query{From: from, Name: name, Type: q.Question[0].Qtype})
-	local := d.Addrs(client.Node)
+	l := &lookup{resolver: r, query: q, from: from, facts: r.awaitFacts(ctx, from), unlisted: func() *wire.Msg { return nil }}
+	l.client = r.Cluster.ClientAt(from)
+	l.upstream = l.newUpstream(ctx)
 	switch {
-	case d.IsRuntimes() && !q.isForAddresses():
-		return upstream.await(ctx)
-	case d.IsRuntimes() && !r.containers.IsCurrent():
-		return r.askOnNetwork(ctx, q, &d)
+	case !q.isOrdinary():
+		return l.upstream.await(ctx)
+	case l.facts != nil && r.Cluster.Wait(ctx, l.facts.Rev) != nil:
+		return failure(q.Msg)
+	case mayLack(q, l.facts, l.client):
+		return l.byDockerOrTable(ctx)
+	}
+	return l.byTable(ctx)
+}
+
+// lookup is the work for one query.
+type lookup struct {
+	*resolver
+	query    request
+	from     netip.Addr
+	client   *precedence.Client
+	facts    *Facts // may be nil
+	upstream *exchange
+	isWorlds bool // the table has given the name to the upstreams
+	// unlisted returns Docker's response for a name that the cluster's records lack, or nil.
+	unlisted func() *wire.Msg
+}
+
+// byDockerOrTable puts Docker's unlisted names first. A public name needs no query for that, since it passes Docker.
+func (l *lookup) byDockerOrTable(ctx context.Context) *wire.Msg {
+	l.unlisted = sync.OnceValue(func() *wire.Msg { return l.findUnlisted(ctx) })
+	l.upstream.cached = false
+	if !strings.Contains(l.query.name(), ".") && l.unlisted() != nil {
+		return l.unlisted()
+	}
+	m := l.byTable(ctx)
+	if l.upstream.isDone() && ifOwn(l.upstream.response) == nil {
+		return m
+	}
+	return cmp.Or(l.unlisted(), m)
+}
+
+func (l *lookup) byTable(ctx context.Context) *wire.Msg {
+	q := l.query
+	asked := precedence.Query{From: l.from, Name: q.name(), Type: q.Question[0].Qtype}
+	d := l.Cluster.Decide(ctx, asked)
+	l.isWorlds = d.Row == precedence.World
+	local := d.Addrs(l.client.Node)
+	switch {
+	case l.isWorlds && asked.Type == wire.TypeANY:
+		return l.upstream.await(ctx)
+	case d.IsRuntimes() && q.isForAddresses() && !l.containers.IsCurrent():
+		m := l.askOnNetwork(ctx, q, &d)
+		if m.Rcode != wire.RcodeSuccess && !d.Fails() {
+			l.Cluster.NoteFailure(asked)
+		}
+		return m
 	case d.Fails():
 		return q.respond(wire.RcodeNameError, nil, 0)
 	case d.IsRuntimes():
 		return q.respond(wire.RcodeSuccess, local, dockerTTL)
 	case d.Row != precedence.Cluster && len(local) > 0 && q.isForAddresses(): // as in Docker, replicas on this host
 		return q.respond(wire.RcodeSuccess, local, replicaTTL)
-	case d.Row == precedence.World && q.isForDocker() && facts.has(name, client) && !isShadowed(q.Msg, client):
-		if m := docker.within(knownTime); isDockersOwn(m) || isEmpty(m) {
+	case l.isWorlds && q.isForDocker() && l.facts.has(asked.Name, l.client) && !isShadowed(q.Msg, l.client):
+		if m := ifOwn(l.newExchange(ctx, q, l.askDocker).within(knownTime)); m != nil {
 			return m
 		}
 	}
-	return r.askNode(ctx, netip.AddrPortFrom(from, q.port), facts, upstream)
+	return l.askNode(ctx)
 }
 
 // askNode asks the node's DNS server, with the container's upstreams in place of the host's.
-func (r *resolver) askNode(ctx context.Context, from netip.AddrPort, facts *Facts, upstream *exchange) *wire.Msg {
-	own := &plugin.ClientResolver{Exchange: upstream.forward, Exclusive: facts == nil || facts.OwnServers,
-		IsNode: facts != nil && facts.ViaNode, Guards: func() bool { return !r.sourceTo(facts).IsValid() }}
-	m, err := r.Cluster.QueryFor(ctx, upstream.query.Msg, from, upstream.query.tcp, own)
+func (l *lookup) askNode(ctx context.Context) *wire.Msg {
+	q := l.query
+	own := &plugin.ClientResolver{Exchange: l.upstream.forward, Exclusive: l.facts == nil || l.facts.OwnServers,
+		IsNode: l.facts != nil && l.facts.ViaNode,
+		Guards: func() bool { return !l.sourceTo(l.facts).IsValid() || l.unlisted() != nil }}
+	m, err := l.Cluster.QueryFor(ctx, q.Msg, netip.AddrPortFrom(l.from, q.port), q.tcp, own)
 	switch {
 	case errors.Is(err, plugin.ErrDrop):
 		return nil
 	case err != nil:
-		return failure(upstream.query.Msg)
-	case m.Rcode == wire.RcodeRefused, upstream.hasGiven(m):
-		return upstream.await(ctx)
+		return failure(q.Msg)
+	case m.Rcode == wire.RcodeRefused, l.upstream.hasGiven(m):
+		return l.upstream.await(ctx)
 	}
 	return m
-}
-
-// askOnNetwork asks Docker for NAME.NETWORK, because the last addresses of the owner may be another container's by now.
-func (r *resolver) askOnNetwork(ctx context.Context, q request, d *precedence.Decision) *wire.Msg {
-	qualified := q.Copy()
-	qualified.Question[0].Name = d.Name + "." + d.Network + "."
-	return q.ofDocker(r.newExchange(ctx, request{Msg: qualified, tcp: q.tcp}, r.askDocker).within(knownTime), d)
-}
-
-// ofDocker takes the addresses of an owner from Docker's response. Docker forwards the name of one that is stopped.
-func (q request) ofDocker(m *wire.Msg, d *precedence.Decision) *wire.Msg {
-	var addrs []netip.Addr
-	for _, rr := range m.Answer {
-		addrs = append(addrs, plugin.AddressOf(rr))
-	}
-	known := d.Addrs("")
-	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool {
-		return !slices.Contains(known, a) && (d.Shared || a.Is4() && !a.IsPrivate())
-	})
-	switch {
-	case isEmpty(m), isDockersOwn(m) && len(addrs) > 0:
-		response := q.respond(wire.RcodeSuccess, addrs, dockerTTL)
-		response.Truncated = response.Truncated || m.Truncated
-		return response
-	case m.Rcode == wire.RcodeServerFailure:
-		return failure(q.Msg)
-	}
-	return q.respond(wire.RcodeNameError, nil, 0)
 }
 
 // awaitFacts returns nil if they are unknown. Only the first queries wait for them, and for the container's description.
@@ -187,17 +199,6 @@ func (r *resolver) awaitFacts(ctx context.Context, from netip.Addr) *Facts {
 	})
 	facts, _ := r.containers.Facts(r.sandbox)
 	return facts
-}
-
-// isDockersOwn reports whether a response has records that Docker has not got from an upstream.
-func isDockersOwn(m *wire.Msg) bool {
-	forwarded := func(rr wire.RR) bool { return rr.Header().Ttl != dockerTTL || rr.Header().Rrtype == wire.TypeCNAME }
-	return len(m.Answer) > 0 && !m.Authoritative && len(m.Ns) == 0 && !slices.ContainsFunc(m.Answer, forwarded)
-}
-
-// isEmpty reports whether a response is Docker's for a container without a record of the type.
-func isEmpty(m *wire.Msg) bool {
-	return m.Rcode == wire.RcodeSuccess && !m.Authoritative && len(m.Answer)+len(m.Ns) == 0
 }
 
 func failure(q *wire.Msg) *wire.Msg { return new(wire.Msg).SetRcode(q, wire.RcodeServerFailure) }

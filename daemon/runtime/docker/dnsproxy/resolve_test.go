@@ -64,12 +64,14 @@ type oneName struct {
 	decision precedence.Decision
 	response string
 	flushes  uint64
+	failures int
 }
 
 func (*oneName) ClientAt(netip.Addr) *precedence.Client { return &precedence.Client{Node: "here"} }
 func (*oneName) Wait(context.Context, uint64) error     { return nil }
 func (*oneName) Changed() <-chan struct{}               { return nil }
 func (n *oneName) Flushes() uint64                      { return n.flushes }
+func (n *oneName) NoteFailure(precedence.Query)         { n.failures++ }
 
 func (n *oneName) Decide(context.Context, precedence.Query) precedence.Decision { return n.decision }
 
@@ -85,6 +87,7 @@ func (n *oneName) QueryFor(ctx context.Context, q *wire.Msg, _ netip.AddrPort, _
 type docker struct {
 	response string
 	queries  atomic.Int32
+	passed   atomic.Int32 // those that it has forwarded
 	proxied  bool
 }
 
@@ -96,7 +99,15 @@ func (d *docker) dialDocker(context.Context, bool) (net.Conn, error) {
 	ours, dockers := net.Pipe()
 	go func() {
 		conn := wire.Conn{Conn: dockers}
-		if q, err := conn.ReadMsg(); err == nil && d.response != silent {
+		q, _ := conn.ReadMsg() // a signed one comes with an error
+		switch {
+		case q == nil, d.response == silent:
+		case d.response == ofDocker:
+			_ = conn.WriteMsg(reply(q, d.response))
+		case q.IsTsig() != nil:
+			_ = conn.WriteMsg(reply(q, "SERVFAIL"))
+		default:
+			d.passed.Add(1)
 			_ = conn.WriteMsg(reply(q, d.response))
 		}
 	}()
@@ -147,6 +158,7 @@ func TestOwnerResponds(t *testing.T) {
 		"public name":                 {current(&Facts{}), world, forwards, ofUpstream, ofUpstream, 1},
 		"node without forward":        {current(&Facts{}), world, "REFUSED", ofUpstream, ofUpstream, 1},
 		"service of Swarm":            {current(&Facts{Incomplete: true}), cluster, ofCluster, ofDocker, ofDocker, 1},
+		"Swarm, and Docker's TTL":     {current(&Facts{Incomplete: true}), cluster, ofCluster, "600 A 192.0.2.1", ofCluster, 1},
 		"at boot, Docker's name":      {current(nil), cluster, ofCluster, ofDocker, ofDocker, 1},
 		"at boot, the upstream's":     {current(nil), cluster, ofCluster, ofUpstream, ofCluster, 1},
 		"at boot, a dead upstream":    {current(nil), cluster, ofCluster, silent, ofCluster, 1},
@@ -160,8 +172,44 @@ func TestOwnerResponds(t *testing.T) {
 				if !strings.HasSuffix(tt.want, got) || d.queries.Load() != tt.dockerQueries {
 					t.Errorf("%s after %d queries to Docker, want %s after %d", got, d.queries.Load(), tt.want, tt.dockerQueries)
 				}
+				if tt.decision.Row != precedence.World && d.passed.Load() > 0 {
+					t.Error("Docker has forwarded a name of the cluster")
+				}
 			})
 		})
+	}
+}
+
+// TestUnforwardedQueriesAreRare guards Docker's log, which gets a line for each.
+func TestUnforwardedQueriesAreRare(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cluster oneName
+		want    int32
+	}{
+		"example.com.": {oneName{response: forwards}, 0},
+		"db.shop.":     {oneName{decision: precedence.Decision{Row: precedence.Cluster}, response: ofCluster}, 2},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			d := &docker{response: ofUpstream}
+			r := resolver{Proxies: New(Node{Cluster: &tt.cluster}, &oneContainer{facts: &Facts{Incomplete: true}}, nil), network: d}
+			for range 2 * replicaTTL {
+				r.lookUp(t, name)
+				time.Sleep(time.Second) // the clock is virtual
+			}
+			if got := d.queries.Load() - d.passed.Load(); got != tt.want {
+				t.Errorf("%s: %d such queries, want %d", name, got, tt.want)
+			}
+		})
+	}
+}
+
+func TestStopInAnOutageEndsTheSearch(t *testing.T) {
+	cluster := &oneName{decision: owned(precedence.Decision{Row: precedence.Host, Network: "edge"}, "172.18.0.2")}
+	r := resolver{Proxies: New(Node{Cluster: cluster}, &oneContainer{facts: &Facts{}, stale: true}, nil),
+		network: &docker{response: ofUpstream}}
+	r.lookUp(t, "db.")
+	if cluster.failures != 1 {
+		t.Errorf("%d failures are noted, want 1", cluster.failures)
 	}
 }
 

@@ -105,7 +105,7 @@ func (s *sandbox) dialDocker(ctx context.Context, tcp bool) (net.Conn, error) {
 		return s.dial(ctx, true)
 	}
 	if !s.preparing.Swap(true) {
-		go s.prepare()
+		go s.server.part.Do(s.prepare)
 	}
 	select {
 	case c := <-s.prepared:
