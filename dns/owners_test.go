@@ -79,6 +79,8 @@ func TestClusterNamesStayInTheCluster(t *testing.T) {
 		{"a pod", aPod, "db.shop" + path + " A", "10.1.0.5", ""},
 		{"a service", inShop, "web.shop A", "10.96.0.7", ""},
 		{"another type", inShop, "db.shop TXT", "NODATA", ""},
+		{"a delegation", inShop, "db.shop NS", "NODATA", ""},
+		{"that of a top-level domain", inShop, "db NS", "NODATA", "db."},
 		{"another type of a bare name", inShop, "db HTTPS", "NODATA", ""},
 		{"SRV", inShop, "_http._tcp.web.shop SRV", "NODATA", ""},
 		{"a service without a backend", inShop, "empty.shop A", "NXDOMAIN", ""},

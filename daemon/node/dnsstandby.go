@@ -123,13 +123,15 @@ func (s *standbySettings) of(v *state.View) dnsstandby.Settings {
 	containers := n.docker.Joined()
 	for _, id := range n.docker.Sandboxes() {
 		sandbox := dnsstandby.Sandbox{Address: containers.Address(id), Policed: containers.Policed(id)}
-		if _, isClient := settings.Clients[sandbox.Address]; !isClient {
+		client, isClient := settings.Clients[sandbox.Address]
+		if !isClient {
 			sandbox.Address = netip.Addr{} // a guest gets only what Docker has
 		}
 		if facts, _ := containers.Facts(id); facts != nil {
 			sandbox.Facts = new(*facts)
 			sandbox.Facts.Names = nil
 			sandbox.Facts.Rev = 0
+			sandbox.Facts.Unlisted = slices.Compact(slices.Sorted(slices.Values(slices.Concat(facts.Unlisted, client.Networks))))
 		}
 		settings.Sandboxes[id] = sandbox
 	}
@@ -202,7 +204,9 @@ func ServeDNSStandby(logs io.Writer, socket string, probe ...string) error {
 
 // ReleaseContainerDNS returns Docker's containers to its resolver after the standby has ended, unless the daemon runs.
 func ReleaseContainerDNS() error {
-	if os.Getenv("SERVICE_RESULT") != "success" && !systemd.Stops(context.Background(), dnsstandby.Unit) {
+	ctx := context.Background()
+	hasCrashed := os.Getenv("SERVICE_RESULT") != "success"
+	if hasCrashed && !systemd.Stops(ctx, dnsstandby.Unit) || systemd.Restarts(ctx, dnsstandby.Unit) {
 		return nil // systemd starts the next one
 	}
 	c, err := net.DialTimeout("unix", config.DefaultSocket, time.Second)

@@ -67,7 +67,7 @@ func (f *Failures) Note(c *Client, q Query, now time.Time) {
 		f.expected = map[Query]expectation{}
 	}
 	for _, domain := range c.Search {
-		next := Query{From: q.From, Name: q.Name + "." + domain, Type: q.Type}
+		next := Query{From: q.From, Name: q.Name + "." + domain, Type: q.Type, Traced: q.Traced}
 		e := f.expected[next]
 		if now.After(e.until) {
 			e.count = 0

@@ -190,7 +190,7 @@ func (d *Decision) AppliesTo(name string, qtype uint16) bool {
 	case wire.TypeA, wire.TypeAAAA:
 		return true
 	case wire.TypeDS, wire.TypeDNSKEY, wire.TypeNS, wire.TypeSOA:
-		return false
+		return d.Row == Cluster
 	}
 	return d.Row == Cluster || len(d.Owner) == 0 || !strings.Contains(name, ".")
 }

@@ -73,7 +73,7 @@ func (p *Process) dropCheckpoint() {
 	p.isKept = false
 }
 
-// restore takes what a standby has left at its crash, and reports whether that is complete.
+// restore takes what a standby has left at its crash or restart, and reports whether that is complete.
 func (p *Process) restore() bool {
 	if p.Manager == nil {
 		return false

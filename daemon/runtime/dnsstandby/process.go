@@ -87,6 +87,7 @@ func (p *Process) Run(ctx context.Context, ln *net.UnixListener) {
 			}
 			p.dropEnded()
 		case <-ctx.Done():
+			p.isKept = false // the checkpoint stays for a restart; a stop removes it
 			return
 		}
 	}

@@ -269,7 +269,9 @@ func (d *directory) derive(e entry) *dnsproxy.Facts {
 	}
 	for _, network := range slices.Sorted(maps.Keys(e.on)) {
 		f.Addrs = append(f.Addrs, e.on[network].addrs...)
-		f.Incomplete = f.Incomplete || d.networks[network].Scope == "swarm"
+		if d.networks[network].Scope == "swarm" && hasNames(network) {
+			f.Unlisted = append(f.Unlisted, network)
+		}
 		if hasNames(network) {
 			f.Names = append(f.Names, d.zone(network))
 		}

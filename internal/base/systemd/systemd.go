@@ -54,8 +54,13 @@ func Enabled(ctx context.Context, unit string) bool {
 func ShutsDown(ctx context.Context) bool { return ask(ctx, "is-system-running") == "stopping" }
 
 // Stops reports whether a unit has been told to stop, and not to restart.
-func Stops(ctx context.Context, unit string) bool {
-	return slices.Contains(strings.Fields(ask(ctx, "list-jobs", "--no-legend", unit)), "stop")
+func Stops(ctx context.Context, unit string) bool { return hasJob(ctx, unit, "stop") }
+
+// Restarts reports whether a unit has been told to restart, and has not stopped yet.
+func Restarts(ctx context.Context, unit string) bool { return hasJob(ctx, unit, "restart") }
+
+func hasJob(ctx context.Context, unit, kind string) bool {
+	return slices.Contains(strings.Fields(ask(ctx, "list-jobs", "--no-legend", unit)), kind)
 }
 
 // ask returns what systemctl prints. Its exit status is part of some answers, and no error.

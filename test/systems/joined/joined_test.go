@@ -238,8 +238,8 @@ func (h *shop) daemonStops() {
 	h.Until("! systemctl is-active nodenet")
 	h.check(h.app.gets("udp", ofCluster, ofDocker, "example.com MX=mx.example.com"))
 
-	for range 2 {
-		h.Run(crashStandby)
+	for _, end := range []string{crashStandby, "systemctl restart nodenet-dns-standby", crashStandby} {
+		h.Run(end)
 		h.check(h.app.gets("udp", ofCluster, ofDocker, public))
 	}
 

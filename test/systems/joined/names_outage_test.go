@@ -57,6 +57,7 @@ func TestSystemNamesOutage(t *testing.T) {
 	// A younger owner of each name waits on the other host.
 	w.launch(replicaOf("stage", "db", 1, "shop"), replicaOf("stage", "wiki", 0, "shop"))
 	w.hosts[0].Run("docker stop -t 0 web")
+	w.hosts[0].Until("nodectl dns trace web --from docker-app | grep 'search ended'")
 	w.hosts[0].Until("nodectl endpoints | grep stage-db")
 	for _, client := range append(clients, remoteApp) {
 		client.willAnswer("db", db.addrs["shop"])
@@ -117,6 +118,12 @@ func TestSystemNamesOutage(t *testing.T) {
 	w.hosts[0].Run("docker start cache")
 	w.inspect(cache)
 
+	// A container that is created in the outage is nearer than the cluster's owner of its name.
+	nearer := &workload{name: "nearer", runtime: byDocker, bridge: "edge", aliases: []string{"queue"}}
+	w.launch(nearer)
+	dockerApp.willAnswer("queue", nearer.addrs["edge"])
+	w.hosts[0].Run("docker rm -f nearer")
+
 	w.lan.Each("systemctl start nodenet")
 	remoteApp.willAnswer("db", db.addrs["shop"])
 	for _, client := range clients {
@@ -164,8 +171,9 @@ func TestSystemNamesRemapped(t *testing.T) {
 func TestSystemNamesBesideSwarm(t *testing.T) {
 	w := newNamesSite(t, `docker swarm init --advertise-addr 127.0.0.1; docker network create -d overlay --attachable old
 		docker service create -d --init --name cache --no-resolve-image --network name=old,alias=nas.shop bb sleep 1d`)
-	db := onShop(byDocker, "db", 0)
+	db := replicaOf("shop", "db", 0, "shop")
 	w.launch(db, onShop(byDocker, "store", 1, "cache", "nas"))
+	w.launch(replicaOf("stage", "db", 1, "shop")) // Docker would give this one on its host
 	for host, on := range w.hosts {
 		const format = `'{{range .Endpoint.VirtualIPs}}{{.Addr}}{{end}}'`
 		vip := w.Match(on.Run("docker service inspect -f "+format+" cache"), `([0-9.]+)/`)
@@ -186,7 +194,7 @@ func TestSystemNamesBesideSwarm(t *testing.T) {
 			app.answers(when, "db", db.addrs["shop"])
 			app.answers(when, "db.shop", db.addrs["shop"])
 			app.answers(when, "example.com", publicAddr)
-			for _, qtype := range []string{"AAAA", "TXT", "HTTPS", "ANY"} {
+			for _, qtype := range []string{"AAAA", "TXT", "HTTPS", "ANY", "NS", "SOA"} {
 				app.ask("udp", "db.shop "+qtype)
 			}
 			for _, name := range []string{"db", "db.shop", "cache", "nas.shop"} {
@@ -198,7 +206,8 @@ func TestSystemNamesBesideSwarm(t *testing.T) {
 		keepsNames("before the outage")
 		stopDaemon(on)
 		keepsNames("in the outage")
-		on.Run("systemctl start nodenet")
+		on.Run("systemctl start nodenet; docker service scale -d cache=0")
+		app.willAnswer("tasks.cache", "NXDOMAIN")
 	}
 }
 

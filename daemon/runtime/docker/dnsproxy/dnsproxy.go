@@ -75,7 +75,9 @@ type Facts struct {
 	OwnServers bool         // they are those of --dns
 	ViaNode    bool         // the first is the node's resolver, after `runtime setup`
 	Addrs      []netip.Addr // of the container, on all its networks
-	Incomplete bool         // Docker also has names of other hosts, as on a network of Swarm
+	// Unlisted are its networks on which Docker has more names than the cluster's records: those of Swarm, and all of
+	// Docker's own while the daemon is down.
+	Unlisted []string
 	// Names are those that Docker resolves by itself, such as reverse names. They have no final dot. Nil: unknown.
 	Names []map[string]bool
 	// Rev is the revision of the cluster state that has the claims to those names.

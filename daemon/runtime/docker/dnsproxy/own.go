@@ -40,49 +40,94 @@ func (r *resolver) askSigned(ctx context.Context, q *wire.Msg, tcp bool) *wire.M
 	return r.askDocker(ctx, q.Copy().SetTsig("nodenet.", wire.HmacSHA256, 0, 0), tcp)
 }
 
-// findUnlisted returns Docker's response if it has the name, or nil.
+// isEarly reports whether Docker's API has yet to describe the container, as at boot.
+func (l *lookup) isEarly() bool { return l.facts == nil || l.client.Undescribed }
+
+// mayBeUnlisted reports whether Docker may have the name, although the cluster's records lack it.
+func (l *lookup) mayBeUnlisted() bool {
+	return (l.isEarly() || len(l.facts.Unlisted) > 0) && l.query.isForDocker() && !strings.Contains(l.query.name(), ".svc.")
+}
+
+// findUnlisted returns Docker's response for such a name, or nil.
 func (l *lookup) findUnlisted(ctx context.Context) *wire.Msg {
-	if l.isWorlds && l.facts != nil && l.facts.ViaNode {
+	switch {
+	case l.isWorlds && l.facts != nil && l.facts.ViaNode:
 		return ifOwn(l.newExchange(ctx, l.query, l.askDocker).within(possibleTime)) // Docker's server is this node
+	case l.isEarly():
+		return l.findOutsideCluster(ctx)
 	}
-	// Docker logs each query that it cannot forward, so a lack that is likely to last is remembered.
-	key := cacheKey{question: l.query.Question[0], cacheable: l.facts != nil && l.facts.Incomplete}
+	// Docker logs each query that it cannot forward, so a lack is remembered for as long as a client would.
+	key := cacheKey{question: l.query.Question[0], cacheable: true}
 	if l.lacking.get(key, time.Now()) != nil {
 		return nil
 	}
-	m := ifOwn(l.askOwn(ctx, l.query, possibleTime))
+	m := l.findOnUnlisted(ctx)
 	if m == nil && ctx.Err() == nil {
 		l.lacking.keep(key, new(wire.Msg), time.Now(), replicaTTL*time.Second)
 	}
 	return m
 }
 
-// askOnNetwork asks Docker for NAME.NETWORK, because the last addresses of the owner may be another container's by now.
+// findOutsideCluster omits Docker's addresses on the cluster's networks, where it would give any project's container.
+func (l *lookup) findOutsideCluster(ctx context.Context) *wire.Msg {
+	m := ifOwn(l.askOwn(ctx, l.query, possibleTime))
+	isInCluster := func(rr wire.RR) bool { return len(l.Cluster.ClientAt(plugin.AddressOf(rr)).Attached) > 0 }
+	if m == nil || slices.ContainsFunc(m.Answer, isInCluster) {
+		return nil
+	}
+	return m
+}
+
+func (l *lookup) findOnUnlisted(ctx context.Context) *wire.Msg {
+	q := l.query
+	isQualified := func(network string) bool { return strings.HasSuffix(q.name(), "."+strings.ToLower(network)) }
+	if !q.isForAddresses() || slices.ContainsFunc(l.facts.Unlisted, isQualified) {
+		return l.findOutsideCluster(ctx)
+	}
+	service, isTasks := strings.CutPrefix(q.name(), plugin.Tasks)
+	for _, network := range l.facts.Unlisted {
+		if m := ifOwn(l.askOwn(ctx, q.on(q.name(), network), possibleTime)); m != nil {
+			return q.respondLike(m, addressesIn(m))
+		}
+		if isTasks && ifOwn(l.askOwn(ctx, q.on(service, network), possibleTime)) != nil {
+			return q.respond(wire.RcodeNameError, nil, 0) // none of its tasks runs
+		}
+	}
+	return nil
+}
+
+// askOnNetwork asks Docker for the owner, because its last addresses may be another container's by now.
 func (r *resolver) askOnNetwork(ctx context.Context, q request, d *precedence.Decision) *wire.Msg {
-	qualified := q.Copy()
-	qualified.Question[0].Name = d.Name + "." + d.Network + "."
-	m := r.askOwn(ctx, request{Msg: qualified, tcp: q.tcp}, knownTime)
+	m := r.askOwn(ctx, q.on(d.Name, d.Network), knownTime)
 	if m == nil {
 		return failure(q.Msg)
 	}
-	var addrs []netip.Addr
-	for _, rr := range m.Answer {
-		if a := plugin.AddressOf(rr); !d.Shared || slices.Contains(d.Addrs(""), a) {
-			addrs = append(addrs, a)
-		}
-	}
+	addrs := slices.DeleteFunc(addressesIn(m), func(a netip.Addr) bool { return d.Shared && !slices.Contains(d.Addrs(""), a) })
 	if !isEmpty(m) && (!isDockersOwn(m) || len(addrs) == 0) {
 		return q.respond(wire.RcodeNameError, nil, 0)
 	}
+	return q.respondLike(m, addrs)
+}
+
+// on returns the query for NAME.NETWORK, which Docker resolves on that network alone.
+func (q request) on(name, network string) request {
+	q.Msg = q.Copy()
+	q.Question[0].Name = name + "." + network + "."
+	return q
+}
+
+// respondLike gives some addresses of Docker's response to another query.
+func (q request) respondLike(m *wire.Msg, addrs []netip.Addr) *wire.Msg {
 	response := q.respond(wire.RcodeSuccess, addrs, dockerTTL)
 	response.Truncated = response.Truncated || m.Truncated
 	return response
 }
 
-// mayLack reports whether Docker may have a name that the cluster's records lack. facts may be nil.
-func mayLack(q request, facts *Facts, client *precedence.Client) bool {
-	isUnlisted := facts == nil || facts.Incomplete || client.Undescribed
-	return isUnlisted && q.isForDocker() && !strings.Contains(q.name(), ".svc.")
+func addressesIn(m *wire.Msg) (addrs []netip.Addr) {
+	for _, rr := range m.Answer {
+		addrs = append(addrs, plugin.AddressOf(rr))
+	}
+	return addrs
 }
 
 // ifOwn returns a response if it may be Docker's own, or nil. m may be nil.

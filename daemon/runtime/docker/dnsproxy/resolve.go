@@ -99,10 +99,10 @@ func (r *resolver) resolve(ctx context.Context, q request) *wire.Msg {
 		return l.upstream.await(ctx)
 	case l.facts != nil && r.Cluster.Wait(ctx, l.facts.Rev) != nil:
 		return failure(q.Msg)
-	case mayLack(q, l.facts, l.client):
+	case l.mayBeUnlisted():
 		return l.byDockerOrTable(ctx)
 	}
-	return l.byTable(ctx)
+	return l.byTable(ctx, l.decide(ctx))
 }
 
 // lookup is the work for one query.
@@ -118,33 +118,54 @@ type lookup struct {
 	unlisted func() *wire.Msg
 }
 
-// byDockerOrTable puts Docker's unlisted names first. A public name needs no query for that, since it passes Docker.
+// byDockerOrTable puts Docker's unlisted names into the second row of the table.
 func (l *lookup) byDockerOrTable(ctx context.Context) *wire.Msg {
 	l.unlisted = sync.OnceValue(func() *wire.Msg { return l.findUnlisted(ctx) })
 	l.upstream.cached = false
-	if !strings.Contains(l.query.name(), ".") && l.unlisted() != nil {
+	isBare := !strings.Contains(l.query.name(), ".")
+	if isBare && l.isEarly() && l.unlisted() != nil { // the table may wait for the description
 		return l.unlisted()
 	}
-	m := l.byTable(ctx)
+	d := l.decide(ctx)
+	if d.Row == precedence.Project || d.IsRuntimes() {
+		return l.byTable(ctx, d)
+	}
+	if (isBare || !l.isWorlds) && l.unlisted() != nil {
+		return l.unlisted()
+	}
+	// A public name passes Docker anyway, unless the node answers it.
+	m := l.byTable(ctx, d)
 	if l.upstream.isDone() && ifOwn(l.upstream.response) == nil {
 		return m
 	}
 	return cmp.Or(l.unlisted(), m)
 }
 
-func (l *lookup) byTable(ctx context.Context) *wire.Msg {
-	q := l.query
-	asked := precedence.Query{From: l.from, Name: q.name(), Type: q.Question[0].Qtype}
-	d := l.Cluster.Decide(ctx, asked)
+func (l *lookup) asked() precedence.Query {
+	return precedence.Query{From: l.from, Name: l.query.name(), Type: l.query.Question[0].Qtype}
+}
+
+func (l *lookup) decide(ctx context.Context) precedence.Decision {
+	d := l.Cluster.Decide(ctx, l.asked())
 	l.isWorlds = d.Row == precedence.World
+	return d
+}
+
+// isListed reports whether the cluster's records have all containers on a network of Docker's own.
+func (l *lookup) isListed(network string) bool {
+	return l.containers.IsCurrent() && (l.facts == nil || !slices.Contains(l.facts.Unlisted, network))
+}
+
+func (l *lookup) byTable(ctx context.Context, d precedence.Decision) *wire.Msg {
+	q := l.query
 	local := d.Addrs(l.client.Node)
 	switch {
-	case l.isWorlds && asked.Type == wire.TypeANY:
+	case l.isWorlds && q.Question[0].Qtype == wire.TypeANY:
 		return l.upstream.await(ctx)
-	case d.IsRuntimes() && q.isForAddresses() && !l.containers.IsCurrent():
+	case d.IsRuntimes() && q.isForAddresses() && !l.isListed(d.Network):
 		m := l.askOnNetwork(ctx, q, &d)
 		if m.Rcode != wire.RcodeSuccess && !d.Fails() {
-			l.Cluster.NoteFailure(asked)
+			l.Cluster.NoteFailure(l.asked())
 		}
 		return m
 	case d.Fails():
@@ -153,7 +174,7 @@ func (l *lookup) byTable(ctx context.Context) *wire.Msg {
 		return q.respond(wire.RcodeSuccess, local, dockerTTL)
 	case d.Row != precedence.Cluster && len(local) > 0 && q.isForAddresses(): // as in Docker, replicas on this host
 		return q.respond(wire.RcodeSuccess, local, replicaTTL)
-	case l.isWorlds && q.isForDocker() && l.facts.has(asked.Name, l.client) && !isShadowed(q.Msg, l.client):
+	case l.isWorlds && q.isForDocker() && l.facts.has(q.name(), l.client) && !isShadowed(q.Msg, l.client):
 		if m := ifOwn(l.newExchange(ctx, q, l.askDocker).within(knownTime)); m != nil {
 			return m
 		}

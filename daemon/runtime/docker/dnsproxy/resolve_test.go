@@ -43,6 +43,7 @@ func (c *oneContainer) Address(string) netip.Addr {
 const (
 	ofCluster  = "5 A 10.96.0.11"
 	ofDocker   = "600 A 172.18.0.2"
+	ofJoined   = "600 A 10.244.0.7" // Docker's, for a container on a network of the cluster
 	ofUpstream = "60 A 192.0.2.1"
 
 	forwards = "forwards"
@@ -67,11 +68,17 @@ type oneName struct {
 	failures int
 }
 
-func (*oneName) ClientAt(netip.Addr) *precedence.Client { return &precedence.Client{Node: "here"} }
-func (*oneName) Wait(context.Context, uint64) error     { return nil }
-func (*oneName) Changed() <-chan struct{}               { return nil }
-func (n *oneName) Flushes() uint64                      { return n.flushes }
-func (n *oneName) NoteFailure(precedence.Query)         { n.failures++ }
+func (*oneName) ClientAt(a netip.Addr) *precedence.Client {
+	if netip.MustParsePrefix("10.244.0.0/16").Contains(a) {
+		return &precedence.Client{Node: "here", Attached: []string{"shop"}}
+	}
+	return new(precedence.Client)
+}
+
+func (*oneName) Wait(context.Context, uint64) error { return nil }
+func (*oneName) Changed() <-chan struct{}           { return nil }
+func (n *oneName) Flushes() uint64                  { return n.flushes }
+func (n *oneName) NoteFailure(precedence.Query)     { n.failures++ }
 
 func (n *oneName) Decide(context.Context, precedence.Query) precedence.Decision { return n.decision }
 
@@ -102,7 +109,7 @@ func (d *docker) dialDocker(context.Context, bool) (net.Conn, error) {
 		q, _ := conn.ReadMsg() // a signed one comes with an error
 		switch {
 		case q == nil, d.response == silent:
-		case d.response == ofDocker:
+		case d.response == ofDocker, d.response == ofJoined:
 			_ = conn.WriteMsg(reply(q, d.response))
 		case q.IsTsig() != nil:
 			_ = conn.WriteMsg(reply(q, "SERVFAIL"))
@@ -133,8 +140,10 @@ func owned(d precedence.Decision, address string) precedence.Decision {
 func TestOwnerResponds(t *testing.T) {
 	var world precedence.Decision
 	cluster := precedence.Decision{Row: precedence.Networks, Name: "db", Namespace: "shop", Service: true}
+	project := precedence.Decision{Row: precedence.Project, Name: "db", Namespace: "shop", Service: true}
 	bridge := precedence.Decision{Row: precedence.Host, Network: "blog_default"}
 	shared := precedence.Decision{Row: precedence.Project, Network: "proxy", Shared: true}
+	swarm := &Facts{Unlisted: []string{"old"}}
 	known := &Facts{Names: []map[string]bool{{"db": true}}}
 	current := func(f *Facts) *oneContainer { return &oneContainer{facts: f} }
 	stale := func() *oneContainer { return &oneContainer{facts: &Facts{}, stale: true} }
@@ -157,8 +166,10 @@ func TestOwnerResponds(t *testing.T) {
 		"name that only Docker has":   {current(known), world, "NXDOMAIN", ofDocker, ofDocker, 1},
 		"public name":                 {current(&Facts{}), world, forwards, ofUpstream, ofUpstream, 1},
 		"node without forward":        {current(&Facts{}), world, "REFUSED", ofUpstream, ofUpstream, 1},
-		"service of Swarm":            {current(&Facts{Incomplete: true}), cluster, ofCluster, ofDocker, ofDocker, 1},
-		"Swarm, and Docker's TTL":     {current(&Facts{Incomplete: true}), cluster, ofCluster, "600 A 192.0.2.1", ofCluster, 1},
+		"service of Swarm":            {current(swarm), cluster, ofCluster, ofDocker, ofDocker, 1},
+		"Swarm, and Docker's TTL":     {current(swarm), cluster, ofCluster, "600 A 192.0.2.1", ofCluster, 1},
+		"project before Swarm":        {current(swarm), project, ofCluster, ofDocker, ofCluster, 0},
+		"at boot, another project's":  {current(nil), cluster, ofCluster, ofJoined, ofCluster, 1},
 		"at boot, Docker's name":      {current(nil), cluster, ofCluster, ofDocker, ofDocker, 1},
 		"at boot, the upstream's":     {current(nil), cluster, ofCluster, ofUpstream, ofCluster, 1},
 		"at boot, a dead upstream":    {current(nil), cluster, ofCluster, silent, ofCluster, 1},
@@ -191,7 +202,7 @@ func TestUnforwardedQueriesAreRare(t *testing.T) {
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			d := &docker{response: ofUpstream}
-			r := resolver{Proxies: New(Node{Cluster: &tt.cluster}, &oneContainer{facts: &Facts{Incomplete: true}}, nil), network: d}
+			r := resolver{Proxies: New(Node{Cluster: &tt.cluster}, &oneContainer{facts: &Facts{Unlisted: []string{"old"}}}, nil), network: d}
 			for range 2 * replicaTTL {
 				r.lookUp(t, name)
 				time.Sleep(time.Second) // the clock is virtual
