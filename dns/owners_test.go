@@ -39,7 +39,7 @@ func ownersView() *state.View {
 	on(state.EndpointPodman, "shop", inPodman, "both")
 	on(state.EndpointPodman, "staging", "10.2.0.3", "both")
 	on(state.EndpointCNI, "shop", aPod, "pod")
-	on(state.EndpointDocker, "shop", "10.1.0.5", "db", "mail.example.org")
+	on(state.EndpointDocker, "shop", "10.1.0.5", "db", "app", "mail.example.org")
 	on(state.EndpointDocker, "shop", "10.1.0.6", "cache").Labels = nil
 	on(state.EndpointDocker, "staging", "10.2.0.6", "staging-cache-1", "cache")
 	on(state.EndpointDocker, "com", "10.3.0.2", "example")
@@ -80,7 +80,8 @@ func TestClusterNamesStayInTheCluster(t *testing.T) {
 		{"a service", inShop, "web.shop A", "10.96.0.7", ""},
 		{"another type", inShop, "db.shop TXT", "NODATA", ""},
 		{"a delegation", inShop, "db.shop NS", "NODATA", ""},
-		{"that of a top-level domain", inShop, "db NS", "NODATA", "db."},
+		{"that of a bare name", inShop, "db NS", "NODATA", ""},
+		{"that of a top-level domain", inShop, "app NS", "NODATA", "app."},
 		{"another type of a bare name", inShop, "db HTTPS", "NODATA", ""},
 		{"SRV", inShop, "_http._tcp.web.shop SRV", "NODATA", ""},
 		{"a service without a backend", inShop, "empty.shop A", "NXDOMAIN", ""},

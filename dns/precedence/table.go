@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	wire "github.com/miekg/dns"
+	"golang.org/x/net/publicsuffix"
 )
 
 // Row is a row of the table. The first that has a name decides, whether or not its owner runs.
@@ -190,7 +191,9 @@ func (d *Decision) AppliesTo(name string, qtype uint16) bool {
 	case wire.TypeA, wire.TypeAAAA:
 		return true
 	case wire.TypeDS, wire.TypeDNSKEY, wire.TypeNS, wire.TypeSOA:
-		return d.Row == Cluster
+		if suffix, isListed := publicsuffix.PublicSuffix(name); isListed && suffix == name {
+			return false
+		}
 	}
 	return d.Row == Cluster || len(d.Owner) == 0 || !strings.Contains(name, ".")
 }

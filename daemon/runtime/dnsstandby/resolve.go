@@ -107,7 +107,7 @@ func (v *lastView) resolve(ctx context.Context, q query) *wire.Msg {
 		if m.Rcode != wire.RcodeSuccess {
 			v.failures.Note(q.client, asked, time.Now())
 		}
-	case inZone, isStatic && q.isForAddresses(), v.Zones.Match(q.name+".") != "":
+	case inZone, q.name == v.Zone(), isStatic && q.isForAddresses(), v.Zones.Match(q.name+".") != "":
 		m = cmp.Or(v.askPeers(ctx, q.Msg, publicTime), plugin.Refusal(q.failure))
 	default:
 		m = v.ofWorld(ctx, q)

@@ -195,9 +195,11 @@ func TestSystemNamesBesideSwarm(t *testing.T) {
 			app.answers(when, "db.shop", db.addrs["shop"])
 			app.answers(when, "example.com", publicAddr)
 			for _, qtype := range []string{"AAAA", "TXT", "HTTPS", "ANY", "NS", "SOA"} {
-				app.ask("udp", "db.shop "+qtype)
+				for _, name := range []string{"db", "db.shop", "cluster.local"} {
+					app.ask("udp", name+" "+qtype)
+				}
 			}
-			for _, name := range []string{"db", "db.shop", "cache", "nas.shop"} {
+			for _, name := range []string{"db", "db.shop", "cluster.local", "cache", "nas.shop"} {
 				if w.hasLeaked(name) {
 					t.Errorf("%s: an upstream of %s has got a query for %s", when, on.Name, name)
 				}

@@ -15,8 +15,8 @@ import (
 
 // This file asks Docker's resolver for its own names, where the cluster's records may lack them.
 
-// askOwn returns Docker's response from its own names, or SERVFAIL if it lacks the name. Nil: it is silent, as it is
-// for such a name before version 23.
+// askOwn returns Docker's response from its own names, or SERVFAIL if it lacks the name. Nil: it is silent, as Docker
+// 20.10 is for such a name.
 func (r *resolver) askOwn(ctx context.Context, q request, limit time.Duration) *wire.Msg {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -48,29 +48,41 @@ func (l *lookup) mayBeUnlisted() bool {
 	return (l.isEarly() || len(l.facts.Unlisted) > 0) && l.query.isForDocker() && !strings.Contains(l.query.name(), ".svc.")
 }
 
-// findUnlisted returns Docker's response for such a name, or nil.
+// findUnlisted returns Docker's response for such a name, or nil. While Docker is silent, it keeps the names that it had.
 func (l *lookup) findUnlisted(ctx context.Context) *wire.Msg {
-	switch {
-	case l.isWorlds && l.facts != nil && l.facts.ViaNode:
+	if l.isWorlds && l.facts != nil && l.facts.ViaNode {
 		return ifOwn(l.newExchange(ctx, l.query, l.askDocker).within(possibleTime)) // Docker's server is this node
-	case l.isEarly():
-		return l.findOutsideCluster(ctx)
 	}
 	// Docker logs each query that it cannot forward, so a lack is remembered for as long as a client would.
 	key := cacheKey{question: l.query.Question[0], cacheable: true}
-	if l.lacking.get(key, time.Now()) != nil {
+	find := l.findOnUnlisted
+	if l.isEarly() {
+		find = l.findOutsideCluster
+	} else if l.lacking.get(key, time.Now()) != nil {
 		return nil
 	}
-	m := l.findOnUnlisted(ctx)
-	if m == nil && ctx.Err() == nil {
+	m := find(ctx)
+	switch {
+	case m != nil:
+		l.had.keep(key, new(wire.Msg), time.Now(), dockerTTL*time.Second)
+	case l.wasSilent && l.had.get(key, time.Now()) != nil:
+		return failure(l.query.Msg)
+	case ctx.Err() == nil && !l.isEarly():
 		l.lacking.keep(key, new(wire.Msg), time.Now(), replicaTTL*time.Second)
 	}
 	return m
 }
 
+// probe returns Docker's response if it has a name, or nil.
+func (l *lookup) probe(ctx context.Context, q request) *wire.Msg {
+	m := l.askOwn(ctx, q, possibleTime)
+	l.wasSilent = l.wasSilent || m == nil
+	return ifOwn(m)
+}
+
 // findOutsideCluster omits Docker's addresses on the cluster's networks, where it would give any project's container.
 func (l *lookup) findOutsideCluster(ctx context.Context) *wire.Msg {
-	m := ifOwn(l.askOwn(ctx, l.query, possibleTime))
+	m := l.probe(ctx, l.query)
 	isInCluster := func(rr wire.RR) bool { return len(l.Cluster.ClientAt(plugin.AddressOf(rr)).Attached) > 0 }
 	if m == nil || slices.ContainsFunc(m.Answer, isInCluster) {
 		return nil
@@ -86,10 +98,10 @@ func (l *lookup) findOnUnlisted(ctx context.Context) *wire.Msg {
 	}
 	service, isTasks := strings.CutPrefix(q.name(), plugin.Tasks)
 	for _, network := range l.facts.Unlisted {
-		if m := ifOwn(l.askOwn(ctx, q.on(q.name(), network), possibleTime)); m != nil {
+		if m := l.probe(ctx, q.on(q.name(), network)); m != nil {
 			return q.respondLike(m, addressesIn(m))
 		}
-		if isTasks && ifOwn(l.askOwn(ctx, q.on(service, network), possibleTime)) != nil {
+		if isTasks && l.probe(ctx, q.on(service, network)) != nil {
 			return q.respond(wire.RcodeNameError, nil, 0) // none of its tasks runs
 		}
 	}

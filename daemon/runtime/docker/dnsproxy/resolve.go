@@ -42,10 +42,7 @@ type request struct {
 
 // isOrdinary reports whether the cluster may have a response.
 func (q request) isOrdinary() bool {
-	if q.Opcode != wire.OpcodeQuery || len(q.Question) != 1 || q.IsTsig() != nil {
-		return false
-	}
-	return q.Question[0].Qclass == wire.ClassINET
+	return q.Opcode == wire.OpcodeQuery && len(q.Question) == 1 && q.IsTsig() == nil
 }
 
 // name returns that of the question, as package precedence has it.
@@ -83,6 +80,7 @@ type resolver struct {
 	forwarded atomic.Int32
 	cache     cache
 	lacking   cache // the questions that Docker has no name for
+	had       cache // those that it has answered from its unlisted names
 }
 
 // resolve returns the response of the owner that the table of precedence names, or nil if the node drops the query.
@@ -115,7 +113,8 @@ type lookup struct {
 	upstream *exchange
 	isWorlds bool // the table has given the name to the upstreams
 	// unlisted returns Docker's response for a name that the cluster's records lack, or nil.
-	unlisted func() *wire.Msg
+	unlisted  func() *wire.Msg
+	wasSilent bool // Docker has not responded to a query for that
 }
 
 // byDockerOrTable puts Docker's unlisted names into the second row of the table.
@@ -159,9 +158,12 @@ func (l *lookup) isListed(network string) bool {
 func (l *lookup) byTable(ctx context.Context, d precedence.Decision) *wire.Msg {
 	q := l.query
 	local := d.Addrs(l.client.Node)
+	isInternet := q.Question[0].Qclass == wire.ClassINET
 	switch {
-	case l.isWorlds && q.Question[0].Qtype == wire.TypeANY:
+	case l.isWorlds && (q.Question[0].Qtype == wire.TypeANY || !isInternet) && l.isPassedOn(ctx):
 		return l.upstream.await(ctx)
+	case !isInternet:
+		return q.respond(wire.RcodeRefused, nil, 0)
 	case d.IsRuntimes() && q.isForAddresses() && !l.isListed(d.Network):
 		m := l.askOnNetwork(ctx, q, &d)
 		if m.Rcode != wire.RcodeSuccess && !d.Fails() {
@@ -182,13 +184,30 @@ func (l *lookup) byTable(ctx context.Context, d precedence.Decision) *wire.Msg {
 	return l.askNode(ctx)
 }
 
-// askNode asks the node's DNS server, with the container's upstreams in place of the host's.
-func (l *lookup) askNode(ctx context.Context) *wire.Msg {
-	q := l.query
-	own := &plugin.ClientResolver{Exchange: l.upstream.forward, Exclusive: l.facts == nil || l.facts.OwnServers,
+// isPassedOn reports whether the node leaves the name to the container's upstreams. It is for queries that the node
+// would answer by itself for any name.
+func (l *lookup) isPassedOn(ctx context.Context) bool {
+	var passed atomic.Bool
+	m, err := l.queryNode(ctx, new(wire.Msg).SetQuestion(l.query.Question[0].Name, wire.TypeA),
+		func(_ context.Context, q *wire.Msg) *wire.Msg {
+			passed.Store(true)
+			return new(wire.Msg).SetReply(q)
+		})
+	return passed.Load() || err == nil && m.Rcode == wire.RcodeRefused
+}
+
+// queryNode asks the node's DNS server, with the container's upstreams in place of the host's.
+func (l *lookup) queryNode(ctx context.Context, q *wire.Msg,
+	upstream func(context.Context, *wire.Msg) *wire.Msg) (*wire.Msg, error) {
+	own := &plugin.ClientResolver{Exchange: upstream, Exclusive: l.facts == nil || l.facts.OwnServers,
 		IsNode: l.facts != nil && l.facts.ViaNode,
 		Guards: func() bool { return !l.sourceTo(l.facts).IsValid() || l.unlisted() != nil }}
-	m, err := l.Cluster.QueryFor(ctx, q.Msg, netip.AddrPortFrom(l.from, q.port), q.tcp, own)
+	return l.Cluster.QueryFor(ctx, q, netip.AddrPortFrom(l.from, l.query.port), l.query.tcp, own)
+}
+
+func (l *lookup) askNode(ctx context.Context) *wire.Msg {
+	q := l.query
+	m, err := l.queryNode(ctx, q.Msg, l.upstream.forward)
 	switch {
 	case errors.Is(err, plugin.ErrDrop):
 		return nil

@@ -214,6 +214,41 @@ func TestUnforwardedQueriesAreRare(t *testing.T) {
 	}
 }
 
+func TestSilentDockerKeepsItsNames(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cluster := &oneName{decision: precedence.Decision{Row: precedence.Networks}, response: ofCluster}
+		r := resolver{Proxies: New(Node{Cluster: cluster}, &oneContainer{facts: &Facts{Unlisted: []string{"old"}}}, nil)}
+		for _, step := range []struct{ docker, name, want string }{
+			{ofDocker, "db.", "172.18.0.2"},
+			{silent, "db.", "SERVFAIL"},
+			{silent, "web.", "10.96.0.11"},
+			{ofDocker, "db.", "172.18.0.2"},
+			{ofUpstream, "db.", "10.96.0.11"},
+		} {
+			r.network = &docker{response: step.docker}
+			if got := plugintest.Data(r.lookUp(t, step.name)); got != step.want {
+				t.Errorf("%+v: %s", step, got)
+			}
+		}
+	})
+}
+
+func TestUnusualQueriesLeaveOnlyForPublicNames(t *testing.T) {
+	for _, question := range []wire.Question{
+		{Name: "db.lan.", Qtype: wire.TypeANY, Qclass: wire.ClassINET},
+		{Name: "db.lan.", Qtype: wire.TypeTXT, Qclass: wire.ClassCHAOS},
+	} {
+		for node, want := range map[string]int32{ofCluster: 0, forwards: 1} {
+			d := &docker{response: ofUpstream}
+			r := resolver{Proxies: New(Node{Cluster: &oneName{response: node}}, &oneContainer{facts: &Facts{}}, nil), network: d}
+			r.resolve(t.Context(), request{Msg: &wire.Msg{Question: []wire.Question{question}}})
+			if got := d.passed.Load(); got != want {
+				t.Errorf("%v, for which the node has %q: %d queries to the upstream, want %d", question, node, got, want)
+			}
+		}
+	}
+}
+
 func TestStopInAnOutageEndsTheSearch(t *testing.T) {
 	cluster := &oneName{decision: owned(precedence.Decision{Row: precedence.Host, Network: "edge"}, "172.18.0.2")}
 	r := resolver{Proxies: New(Node{Cluster: cluster}, &oneContainer{facts: &Facts{}, stale: true}, nil),
