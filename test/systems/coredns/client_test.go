@@ -64,6 +64,12 @@ func (q query) send() (*wire.Msg, error) {
 		return nil, err
 	}
 	defer conn.Close()
+	if tcp, ok := conn.Conn.(*net.TCPConn); ok {
+		// On a fast machine, connections in TIME_WAIT would take all local ports.
+		if err := tcp.SetLinger(0); err != nil {
+			return nil, err
+		}
+	}
 	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
